@@ -246,6 +246,7 @@ impl Controller {
                 ControllerResponse::AdvanceMoves(advanced)
             }
         };
+        crate::record_losses::add_for_unclean_elections(image, &mut records);
         let level = image.feature(ChronikVersion::NAME);
         debug_check!(
             level.is_none_or(|level| records.iter().all(|record| record.level() as i16 <= level)),

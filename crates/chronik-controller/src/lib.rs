@@ -34,6 +34,7 @@ mod random;
 mod readiness;
 mod reassignment;
 mod record;
+pub mod record_losses;
 pub mod registry_topic;
 mod request;
 mod response;

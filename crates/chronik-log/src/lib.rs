@@ -37,7 +37,7 @@ pub use log::{
 };
 pub use manager::{
     DiskActivity, DurableListener, IntegrityStats, LogManager, Progress, RecoveryReport,
-    StableOffsets,
+    SalvagedLogs, StableOffsets,
 };
 pub use producers::{ActiveProducer, TransactionalWrite, VerificationGuard};
 pub use stats::{LogStats, SYNC_MICROS_BOUNDS};

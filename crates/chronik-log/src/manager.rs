@@ -32,6 +32,9 @@ mod journal_writer;
 mod names;
 mod recovery;
 mod remover;
+mod salvaged_logs;
+
+pub use salvaged_logs::SalvagedLogs;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -12,7 +12,8 @@
 //! CLEAR_SUBJECT   subject, magic 0            subject: drops soft-deleted versions; only read
 //! CONTEXT         tenant, context, magic 0    tenant, context
 //! NOOP            magic 0, chronikMaxId       format 1, maxId: the highest id of the context that
-//!                                             `chronikMaxId` names; Confluent's server skips it
+//!                                             `chronikMaxId` names; Confluent's server skips it. With
+//!                                             `:lost:TOPIC_ID`, the ids skipped for that topic's losses
 //! ```
 //!
 //! Absent: the parsing of schemas. A stored schema need not be valid by today's rules.

@@ -30,6 +30,8 @@ pub struct State {
     referrers: OrdSet<(VersionKey, VersionKey)>,
     /// An entry stays when its context is deleted, so that the context's ids do not start again.
     ids: OrdMap<Arc<str>, Ids>,
+    /// The ids that were skipped for lost records, by the name that `removal` gives the topic that has lost them.
+    skipped: OrdMap<Arc<str>, i32>,
     /// The contexts that have a CONTEXT record.
     contexts: OrdSet<Arc<str>>,
     configs: OrdMap<Subject, Arc<Config>>,
@@ -184,9 +186,10 @@ impl State {
             .filter_map(|(_, key)| self.version(key))
     }
 
-    /// The highest id that the context ever had, or 0.
+    /// The highest id that the context ever had, or 0. A context of which all records are lost may have had any skipped one.
     pub(crate) fn max_id(&self, context: &str) -> i32 {
-        self.ids.get(context).map_or(0, |ids| ids.max)
+        let skipped = self.skipped.values().copied().fold(0, i32::saturating_add);
+        self.ids.get(context).map_or(0, |ids| ids.max).max(skipped)
     }
 
     /// Every context that ever had a schema, in order. The default context is first.

@@ -3,7 +3,7 @@
 //! A shard is the state of one partition of a coordinator's topic, and the partition's leader is its coordinator. A
 //! task loads the log, and then owns the state (`shard`) until another node leads. Followers keep a copy of the state
 //! current (`warm`). Keeps I9: other nodes return NOT_COORDINATOR, and a loading shard returns
-//! COORDINATOR_LOAD_IN_PROGRESS.
+//! COORDINATOR_LOAD_IN_PROGRESS. A shard that has skipped a corrupt range is loaded again after its repair or salvage.
 //!
 //! The runtime is generic over the state machine (`served_shard`); `groups` adapts the group coordinator. A state
 //! machine may write transactional batches and markers, and replays them in the order of the log.
@@ -36,10 +36,11 @@ pub(crate) use groups::GroupCoordinator;
 pub(crate) use transactions::{MarkerSource, TransactionCoordinator};
 
 use crate::replica::manager::ReplicaManager;
+use crate::replica::partition::Partition;
 use crate::resources::request_budget::RequestReservation;
 
 use served_shard::ServedShard;
-use shard::{Command, ShardTask};
+use shard::{Command, Predecessor, ShardTask};
 use warm::Warm;
 
 /// Requests that wait for one shard's task; more wait in their connections.
@@ -250,30 +251,66 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             return;
         };
         let warm = warm.remove(&partition).filter(|warm| warm.follows(topic));
+        let shard = self.start_shard(image, held, since, Predecessor::Follower(warm));
+        // Queued before any request. The new queue has space for it.
+        let _ = shard
+            .commands
+            .try_send(Command::Elected(Box::new(image.clone())));
+        shards.insert(partition, Arc::new(shard));
+    }
+
+    /// Replaces the shard of a partition if its load has skipped a corrupt range, or still may.
+    fn reload(&self, image: &MetadataImage, partition: &Partition) {
+        let (topic, id) = partition.key();
+        let mut shards = self.shards.write();
+        let has_skipped = |shard: &&Arc<Shard<S>>| {
+            shard.topic == topic && shard.loaded.borrow().is_none_or(|facts| facts.damaged > 0)
+        };
+        if let Some(shard) = shards.get(&id).filter(has_skipped)
+            && let Ok(held) = self.replicas.get(topic, id)
+        {
+            let shard = self.start_shard(
+                image,
+                held,
+                shard.since,
+                Predecessor::Task(shard.loaded.clone()),
+            );
+            shards.insert(id, Arc::new(shard));
+        }
+    }
+
+    fn start_shard(
+        &self,
+        image: &MetadataImage,
+        held: Arc<Partition>,
+        since: LeaderEpoch,
+        predecessor: Predecessor<S>,
+    ) -> Shard<S> {
+        let (topic, partition) = held.key();
         let (commands, queue) = mpsc::channel(QUEUE_MAX);
         // Queued before any request. The new queue is empty, so this cannot fail.
         if let Some(metadata) = self.metadata.lock().clone() {
             let _ = commands.try_send(Command::Metadata(metadata));
         }
-        let _ = commands.try_send(Command::Elected(Box::new(image.clone())));
         let (loading, loaded) = watch::channel(None);
-        let task = ShardTask::new(
-            self.env.clone(),
-            held,
+        let task = ShardTask {
+            env: self.env.clone(),
+            partition: held,
             since,
-            self.settings.clone(),
-            warm,
-            Arc::clone(&self.serving_since),
-        );
-        let run = task.run(queue, loading);
-        task::spawn_owner(&self.env.exit, "coordinator", run);
-        let shard = Shard {
+            settings: self.settings.clone(),
+            predecessor,
+            lost_before: image
+                .record_losses(topic, partition)
+                .map(|losses| losses.before_epoch),
+            serving_since: Arc::clone(&self.serving_since),
+        };
+        task::spawn_owner(&self.env.exit, "coordinator", task.run(queue, loading));
+        Shard {
             topic,
             since,
             commands,
             loaded,
-        };
-        shards.insert(partition, Arc::new(shard));
+        }
     }
 
     /// Passes new metadata to all shards. Called before [`Self::apply`] of the same image.

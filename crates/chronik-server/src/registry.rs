@@ -230,6 +230,13 @@ impl Registry {
         }
     }
 
+    /// Loads `_schemas` again if that is the partition, and the load has skipped a corrupt range.
+    pub(crate) fn reload(&self, partition: &crate::replica::partition::Partition) {
+        if let Some(coordinator) = &self.coordinator {
+            coordinator.reload(&self.node.image(), partition);
+        }
+    }
+
     async fn send(self: &Arc<Self>, call: &RegistryCall, writes: bool) -> RegistryResponse {
         let clock = &self.node.env.clock;
         let deadline = clock.now() + LEADER_WAIT_MAX;

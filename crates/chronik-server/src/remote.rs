@@ -23,6 +23,8 @@ mod led;
 mod logged_failure;
 mod offsets;
 mod reader;
+mod repair_source;
+mod salvaged;
 mod status;
 mod store_check;
 mod store_marks;
@@ -31,24 +33,23 @@ mod sweep;
 mod upload;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use chronik_controller::MetadataImage;
 use chronik_io::store::Store;
 use chronik_io::sync::Mutex;
 use chronik_remote::{Archive, ArchiveError, CatalogTopic, Counters, PartitionKey};
-use chronik_types::Offset;
 use tokio::sync::Notify;
 
 pub(crate) use self::flush::Unflushed;
 use self::led::Led;
 use self::reader::Reader;
 pub(crate) use self::reader::{Read, search_deadline};
+pub(crate) use self::repair_source::StoreError;
+pub(crate) use self::salvaged::complete_salvaged_logs;
 use self::status::Facts;
 pub(crate) use self::supervisor::run;
 use crate::broker::Broker;
-use crate::replica::partition::Partition;
 
 /// The backup and the tier of one node. A node without a store has one too, which serves only local records.
 pub(crate) struct Remote {
@@ -105,21 +106,6 @@ impl Remote {
             Some(store) => catalog::other_images(store, self.node.cluster_id()).await,
             None => Ok(Vec::new()),
         }
-    }
-
-    /// The offsets of a partition that the backup has; `None` if the store does not say.
-    pub(crate) async fn backed_up_offsets(&self, partition: &Partition) -> Option<Range<Offset>> {
-        let mut manifest = None;
-        if let Some(archive) = self.archive() {
-            let read = tokio::time::timeout(
-                reader::RESPONSE_MAX,
-                archive.newest_manifest(partition.key()),
-            );
-            manifest = read.await.ok()?.ok()?;
-        }
-        Some(manifest.map_or(Offset::ZERO..Offset::ZERO, |manifest| {
-            manifest.log_start..manifest.end()
-        }))
     }
 
     fn all_led(&self) -> Vec<Arc<Led>> {

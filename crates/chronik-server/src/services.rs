@@ -31,3 +31,13 @@ impl Deref for Services {
         &self.broker
     }
 }
+
+impl Services {
+    /// A corrupt range of a partition is repaired or dropped. Its coordinator, if it has one here, reads it now.
+    pub(crate) fn reload_coordinator(&self, partition: &crate::replica::partition::Partition) {
+        let image = self.broker.image();
+        self.broker.groups.reload(&image, partition);
+        self.broker.transactions.reload(&image, partition);
+        self.registry.reload(partition);
+    }
+}

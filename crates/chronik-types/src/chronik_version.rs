@@ -69,11 +69,14 @@ pub enum ChronikVersion {
     Findings = 23,
     /// Replica fetches have a window, and a leader parks several of them.
     ReplicationWindow = 24,
+    /// The metadata counts the losses of records in logs that hold ids, and has the erasures of tables. Nodes that support
+    /// it take over the applied files of a backup.
+    Decisions = 25,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::ReplicationWindow;
+    pub const NEWEST: Self = Self::Decisions;
 }

@@ -93,6 +93,10 @@ impl RegistryState for Schemas {
         records(self.0.skip_ids(0))
     }
 
+    fn skip_lost_ids(&self, topic: chronik_types::TopicId, losses: u32) -> Vec<RegistryRecord> {
+        records(self.0.skip_lost_ids(&topic.to_string(), losses))
+    }
+
     fn size(&self) -> RegistrySize {
         RegistrySize {
             subjects: self.0.subject_count(),

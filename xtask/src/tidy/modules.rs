@@ -78,7 +78,7 @@ const CRATES: &[Layers] = &[
             "image",
             "advice log_ends placement planner readiness registry_topic snapshot",
             "backup request schema_validation tiering topic_import",
-            "applied_files table",
+            "applied_files record_losses table",
             "response topic_config",
             "controller typed_request",
             "batch",

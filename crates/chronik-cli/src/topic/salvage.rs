@@ -162,7 +162,7 @@ fn describe(node: NodeId, range: &DamagedRange, now: &str) -> String {
         (false, true) => format!("{head} are {damage}, and no replica in sync has them"),
         (false, false) => {
             return format!(
-                "{head} are {damage}, but another replica may have them; start all replicas, and see `segment_not_repaired` in the node's log"
+                "{head} are {damage}, but another replica or the backup may have them; start all replicas, and see `segment_not_repaired` in the node's log"
             );
         }
     }];
@@ -198,7 +198,7 @@ fn describe(node: NodeId, range: &DamagedRange, now: &str) -> String {
         ..0 => "the backup's store does not say whether it has them".to_owned(),
         0 => "no backup has them".to_owned(),
         stored => format!(
-            "the backup has {} of them: `chronik remote restore {} --at {now} --as {} --no-groups`",
+            "the backup lists {} of them, but its copy is damaged or does not fit this log; try `chronik remote restore {} --at {now} --as {} --no-groups`",
             if stored == offsets { "all" } else { "some" },
             shell_word(topic),
             shell_word(format!("{topic}-restored"))
@@ -232,7 +232,7 @@ fn consequence(range: &DamagedRange) -> Option<&'static str> {
             Some("a transaction may be left open; check with `chronik txn find-hanging`")
         }
         "_schemas" => Some(
-            "their schema ids must not be given out again; see \"Unreadable records\" in docs/schema-registry.md",
+            "records that use one of their schemas cannot be decoded until it is imported again under its id; new schemas skip those ids",
         ),
         _ => range
             .is_compacted

@@ -17,9 +17,9 @@ use crate::group_config::{
 };
 use crate::image::{Capability, MetadataImage};
 use crate::record::{ConfigResource, MAX_RECORDS_PER_USER_REQUEST, MetadataRecord};
-use crate::registry_topic;
 use crate::request::{AlterConfigOp, ConfigAlteration, IncrementalAlterConfigs};
 use crate::topic_config::{ConfigType, list, topic_config, validate_topic};
+use crate::{record_losses, registry_topic};
 
 /// The longest name or value of a configuration, in bytes: what Kafka's own records can hold.
 const TEXT_BYTES_MAX: usize = 32_767;
@@ -82,6 +82,9 @@ fn alter_one(
 ) -> ItemResult<Vec<MetadataRecord>> {
     let resource = &alteration.resource;
     check_ops(&alteration.ops)?;
+    if let Some(records) = record_losses::decide(image, alteration) {
+        return records;
+    }
     if applied_files::is_recording(alteration) {
         return AppliedFiles(image).records(alteration);
     }

@@ -12,7 +12,7 @@ mod markers;
 mod producers;
 mod timers;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use chronik_protocol::Str;
@@ -48,6 +48,8 @@ pub struct TransactionShard {
     marker_request: Option<(Ticket, u64)>,
     /// The last id that the running check for expired ids has passed.
     expiry_cursor: Option<Str>,
+    /// The ids whose newest record may be lost, until they get a new producer id.
+    outdated: BTreeSet<Str>,
 }
 
 /// What a decision of a [`TransactionShard`] leads to once its records are appended.
@@ -90,6 +92,12 @@ impl FollowUp {
 }
 
 impl TransactionShard {
+    /// Called during a replay: the log has lost records here, which may have given a later epoch to any id so far. The
+    /// next InitProducerId of each gets a new producer id, so that no two producers share an epoch.
+    pub fn note_lost_records(&mut self) {
+        self.outdated = self.entries.keys().cloned().collect();
+    }
+
     /// The metadata of a transactional id.
     pub fn get(&self, transactional_id: &str) -> Option<&TransactionMetadata> {
         self.entries.get(transactional_id)
@@ -105,6 +113,12 @@ impl TransactionShard {
         if let Some(after) = &after {
             self.memory.change(0, after.memory_bytes(&id));
             *self.counts.entry(after.state).or_default() += 1;
+        }
+        let producer_id = |metadata: &TransactionMetadata| metadata.producer.id;
+        if !self.outdated.is_empty()
+            && after.as_ref().map(producer_id) != self.entries.get(&id).map(producer_id)
+        {
+            self.outdated.remove(&id);
         }
         let before = match after {
             Some(after) => self.entries.insert(id.clone(), after),
@@ -179,6 +193,7 @@ impl CoordinatorShard for TransactionShard {
             last_sequence: 0,
             marker_request: None,
             expiry_cursor: None,
+            outdated: BTreeSet::new(),
         }
     }
 

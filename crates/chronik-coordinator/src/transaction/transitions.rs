@@ -43,6 +43,8 @@ pub(super) struct Rules {
     pub(super) owner: Owner,
     /// A new producer id with its first epoch, if the request brought one.
     pub(super) unused: Option<Producer>,
+    /// Whether a lost record may have given out the epochs after the current one.
+    pub(super) is_outdated: bool,
 }
 
 impl Rules {
@@ -124,7 +126,11 @@ impl Rules {
                 {
                     return Ok(Transition::Fence(abort(current, expected, self.now)));
                 }
-                (self.usable(current.producer.bumped())?, expected)
+                if self.is_outdated {
+                    (self.unused.ok_or(Reply::NeedsProducerId)?, expected)
+                } else {
+                    (self.usable(current.producer.bumped())?, expected)
+                }
             }
         };
         let metadata = TransactionMetadata {

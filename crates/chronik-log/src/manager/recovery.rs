@@ -22,7 +22,7 @@ use chronik_io::sync::Mutex;
 use chronik_io::task::map_in_parallel;
 use chronik_types::TopicName;
 
-use super::{Progress, RecoveryReport, housekeeper};
+use super::{Progress, RecoveryReport, SalvagedLogs, housekeeper};
 use crate::error::{FileError, OpenError, unless_out_of_space};
 use crate::journal::file::{FRAMES_AT, FileHeader, JournalFile};
 use crate::journal::files::spare_bytes;
@@ -73,6 +73,15 @@ pub(super) async fn recover(
         header,
         old,
     } = replayed;
+    if !report.salvaged.is_empty() {
+        let salvaged = report
+            .salvaged
+            .iter()
+            .map(|key| (key.topic_id, key.partition));
+        SalvagedLogs::of(&shared.layout.root)
+            .add(&*disk, salvaged)
+            .await?;
+    }
     if !fresh.keeps_operations {
         progress.begin("syncing the logs");
         checkpoint(shared, &logs).await?;

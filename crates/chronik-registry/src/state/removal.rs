@@ -10,6 +10,11 @@ use super::{State, Version};
 use crate::record::{Key, Record};
 use crate::subject::{DEFAULT_CONTEXT, Subject, VersionKey};
 
+/// With a topic id, it stands in place of the context in the record that counts skipped ids. No context has a colon.
+pub(super) const LOSSES_PREFIX: &str = ":lost:";
+/// More than a registry has given out, also if an import or a restore has skipped some.
+const IDS_PER_LOSS: i32 = 1_000_000;
+
 impl State {
     /// The records that a leader commits, in this order, after it has loaded the topic and before any other
     /// write. They keep compaction from changing the ids that another registry left.
@@ -26,6 +31,22 @@ impl State {
         max_ids
             .chain(keys.flat_map(|key| self.tombstones(&key)))
             .collect()
+    }
+
+    /// The records that move the next id of every context past those that the topic may have lost, unless the log has them
+    /// for so many losses. If an earlier such record is lost too, its ids are skipped again.
+    pub fn skip_lost_ids(&self, topic_id: &str, losses: u32) -> Vec<Record> {
+        let name: Arc<str> = format!("{LOSSES_PREFIX}{topic_id}").into();
+        let wanted = i32::try_from(losses)
+            .unwrap_or(i32::MAX)
+            .saturating_mul(IDS_PER_LOSS);
+        let missing = wanted.saturating_sub(self.skipped.get(&name).copied().unwrap_or(0));
+        if missing <= 0 {
+            return Vec::new();
+        }
+        let mut records = self.skip_ids(missing);
+        records.push(Record::max_id(&name, wanted));
+        records
     }
 
     /// Writes a version, which may replace the record of one with the same id.

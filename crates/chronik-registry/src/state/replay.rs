@@ -136,6 +136,9 @@ impl State {
             Change::DeleteSubject(last) => self.soft_delete_up_to(last),
             Change::ClearSubject(scope) => self.drop_soft_deleted(&scope),
             Change::Context(context) => _ = self.contexts.insert(context),
+            Change::MaxId(name, skipped) if name.starts_with(super::removal::LOSSES_PREFIX) => {
+                self.skipped.insert(name, skipped);
+            }
             Change::MaxId(context, max_id) => {
                 let ids = self.ids.entry(context).or_default();
                 ids.max = ids.max.max(max_id);

@@ -2,12 +2,13 @@
 //!
 //! Behaviour: it needs Alter on the cluster, and returns a range's bytes only with Read on its topic. It reads the logs with
 //! known damage, or with `VerifyAll` all logs of the named topics. Keeps I1: a range is dropped only if every other complete
-//! replica has responded that it lacks it.
+//! replica and the store have responded that they lack it, and only up to where the store has the rest.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use chronik_controller::acl::{AclOperation, Resource};
+use chronik_controller::{ApiError, IncrementalAlterConfigs, record_losses};
 use chronik_log::{CorruptRange, LogError};
 use chronik_protocol::generated::salvage_logs_response::{DamagedRange, DoubtfulTransaction};
 use chronik_protocol::generated::{SalvageLogsRequest as Request, SalvageLogsResponse as Response};
@@ -21,6 +22,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const VERDICT_MAX: Duration = Duration::from_secs(3);
 const BUSY_MAX: Duration = Duration::from_secs(60);
 const SAMPLE_BYTES_MAX: usize = 8 << 20;
+const RECORD_TIMEOUT_MS: i32 = 20_000;
 
 pub(super) struct SalvageLogs;
 
@@ -79,7 +81,7 @@ async fn salvage(
         return Ok(());
     }
     let image = node.image();
-    let backed_up = node.remote.backed_up_offsets(partition).await;
+    let stored = node.remote.stored_log(partition).await;
     let state = context
         .visible_topic(&image, TopicKey::Id(topic_id.get()))
         .and_then(|topic| topic.partition(index));
@@ -100,7 +102,14 @@ async fn salvage(
         .map(|range| range.sample.len())
         .sum::<usize>()
         < SAMPLE_BYTES_MAX;
-    for range in ranges {
+    for mut range in ranges {
+        if let Ok(Some(stored)) = &stored
+            && let Some(intact) = stored
+                .first_intact(partition, range.offsets.clone())
+                .await?
+        {
+            range.shorten(intact);
+        }
         let (start, end) = (range.offsets.start, range.offsets.end);
         let Some(finding) = partition
             .corrupt_ranges()
@@ -111,8 +120,11 @@ async fn salvage(
         };
         let mut described = DamagedRange {
             is_lost: finding.is_lost,
-            backed_up_offsets: backed_up.as_ref().map_or(-1, |stored| {
-                (stored.end.min(end).get() - stored.start.max(start).get()).max(0)
+            backed_up_offsets: stored.as_ref().map_or(-1, |stored| {
+                let offsets = stored
+                    .as_ref()
+                    .map_or(start..start, |stored| stored.offsets());
+                (offsets.end.min(end).get() - offsets.start.max(start).get()).max(0)
             }),
             absent_replicas: absent.clone(),
             ..describe(partition, &range)
@@ -131,13 +143,9 @@ async fn salvage(
                 ) == wanted
             })
         {
-            if image
-                .registry_topic()
-                .is_some_and(|topic| topic.id == topic_id)
-            {
-                return Err("the schema registry would give the lost ids to other schemas; release the topic with chronik.registry.owned=false, and follow \"Unreadable records\" in docs/schema-registry.md".to_owned());
-            }
+            record_loss(context, partition).await?;
             let copy = unless_busy(context, || partition.drop_range(&range)).await?;
+            node.reload_coordinator(partition);
             context.audit_change(
                 &format!(
                     "drop the corrupt offsets {start} to {} of {}",
@@ -152,6 +160,29 @@ async fn salvage(
         response.ranges.push(described);
     }
     Ok(())
+}
+
+/// Notes in the metadata that a log with ids loses records, so that no id is given out again.
+async fn record_loss(context: &Context, partition: &Partition) -> Result<(), String> {
+    if !record_losses::holds_ids(&partition.topic) {
+        return Ok(());
+    }
+    let (topic, index) = partition.key();
+    let request = IncrementalAlterConfigs {
+        resources: vec![record_losses::alteration(topic, index)],
+        validate_only: false,
+    };
+    let failed = |error: ApiError| {
+        format!("cannot record the loss, so its ids could be given out again: {error}")
+    };
+    let results = context
+        .node
+        .submit(request, RECORD_TIMEOUT_MS)
+        .await
+        .map_err(failed)?;
+    results
+        .into_iter()
+        .try_for_each(|(_, result)| result.map_err(failed))
 }
 
 fn describe(partition: &Partition, range: &CorruptRange) -> DamagedRange {

@@ -204,6 +204,15 @@ impl GroupCoordinator {
         self.runtime.look(partition, look).await
     }
 
+    /// Loads the partition's log again if the load has skipped a corrupt range.
+    pub(crate) fn reload(
+        &self,
+        image: &MetadataImage,
+        partition: &crate::replica::partition::Partition,
+    ) {
+        self.runtime.reload(image, partition);
+    }
+
     /// Carries out what changed, after the partitions themselves have. Called in the order of the
     /// metadata log.
     pub(crate) fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {

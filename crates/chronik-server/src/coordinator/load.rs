@@ -3,7 +3,8 @@
 //!
 //! Only committed records are replayed. A new leader loads up to the log end offset at its election, and waits until
 //! that is committed. An unreadable record or a corrupt range is counted and skipped, so that the rest of the shard
-//! stays available. If another replica has the range, that replica becomes the leader once it is in sync.
+//! stays available. The transaction markers of such a range are replayed as the log's indexes have them. If another replica
+//! has the range, that replica becomes the leader once it is in sync.
 //!
 //! A range is corrupt if its bytes are invalid, or if the device repeatedly fails to read it. Other errors, such as too
 //! many open files, may be transient and are retried without a limit.
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::{Clock, task};
-use chronik_log::{ControlRecord, ReadError};
+use chronik_log::{ControlRecord, CorruptRange, Finding, LogRead, ReadError};
 use chronik_protocol::{BatchIter, RecordIter};
 use chronik_types::{Instant, LeaderEpoch, Offset, ProducerId};
 use tokio::sync::oneshot;
@@ -47,8 +48,10 @@ pub(super) struct Loaded<S> {
     pub(super) unreadable: u64,
     /// Corrupt ranges that were skipped.
     pub(super) damaged: u64,
-    /// The start of the range that is being skipped.
-    damaged_from: Option<Offset>,
+    /// All corrupt ranges of the log, once the first is skipped.
+    survey: Option<Vec<CorruptRange>>,
+    /// The leader epoch at which the state learns that earlier records are lost.
+    lost_before: Option<LeaderEpoch>,
     /// Where a read failed although the log has no finding there.
     reread_at: Option<Offset>,
     /// The number of consecutive device errors.
@@ -82,10 +85,14 @@ pub(super) async fn load<S: ServedShard>(
     partition: &Arc<Partition>,
     settings: S::Settings,
     warm: Option<Loaded<S>>,
+    lost_before: Option<LeaderEpoch>,
 ) -> Option<Loaded<S>> {
     let offsets = partition.log_offsets();
-    let warm = warm.filter(|warm| warm.matches_log(partition));
+    let warm = warm.filter(|warm| {
+        warm.matches_log(partition) && (lost_before.is_none() || warm.epoch < lost_before)
+    });
     let mut loaded = warm.unwrap_or_else(|| Loaded::new(settings, partition));
+    loaded.lost_before = lost_before;
     let (mut repair_at, mut repair_pause) = (None, REPAIR_PAUSE_MIN);
     while loaded.next < offsets.log_end {
         let led = |partition: &Partition| partition.positions(None);
@@ -127,6 +134,9 @@ pub(super) async fn load<S: ServedShard>(
             )) => return None,
         }
         clock.sleep_until(clock.now() + RETRY).await;
+    }
+    if loaded.lost_before.is_some() {
+        loaded.shard.records_lost();
     }
     loaded.shard.advance_to(offsets.log_end);
     if offsets.log_start > Offset::ZERO {
@@ -241,7 +251,8 @@ impl<S: ServedShard> Loaded<S> {
             records: 0,
             unreadable: 0,
             damaged: 0,
-            damaged_from: None,
+            survey: None,
+            lost_before: None,
             reread_at: None,
             failures: 0,
             rebuilds: partition.rebuilds(),
@@ -277,7 +288,7 @@ impl<S: ServedShard> Loaded<S> {
     }
 
     fn replay(&mut self, partition: &Partition, upto: Offset, leads: bool) -> Result<(), Stopped> {
-        let read = match partition.read_for_replay(self.next..upto, STEP_BYTES) {
+        let read = match self.read(partition, upto, leads) {
             Ok(read) => read,
             // Those records have been compacted away or deleted.
             Err(ReadError::OutOfRange { log_start, .. }) if log_start > self.next => {
@@ -305,7 +316,6 @@ impl<S: ServedShard> Loaded<S> {
             // Compaction has removed the last records of the range.
             self.next = upto;
             self.epoch = partition.epoch_at(Offset::new(upto.get() - 1));
-            self.damage_ends(partition, upto);
             return Ok(());
         }
         let before = self.next;
@@ -314,36 +324,93 @@ impl<S: ServedShard> Loaded<S> {
                 let bytes = read.batches.slice(start..start + header.size());
                 header.checksum_fits(&bytes).then_some((header, bytes))
             });
-            match whole {
-                Some((header, bytes)) => {
-                    self.damage_ends(partition, Offset::new(header.base_offset));
-                    self.epoch = Some(LeaderEpoch::new(header.partition_leader_epoch));
-                    self.batch(partition, &bytes);
-                    self.next = Offset::new(header.next_offset());
-                }
-                // The next leader loads the whole log and reports the loss.
-                None if !leads => return Err(Stopped::Damaged),
-                None => self.damage_begins(partition, self.next)?,
+            // The next leader loads the whole log and reports the loss.
+            let Some((header, bytes)) = whole else {
+                return Err(Stopped::Damaged);
+            };
+            let epoch = LeaderEpoch::new(header.partition_leader_epoch);
+            if self
+                .lost_before
+                .take_if(|lost_before| epoch >= *lost_before)
+                .is_some()
+            {
+                self.shard.records_lost();
             }
+            self.epoch = Some(epoch);
+            self.batch(partition, &bytes);
+            self.next = Offset::new(header.next_offset());
         }
         if self.next <= before {
-            return self.skip_corrupt(partition, upto);
+            return Err(Stopped::Damaged);
         }
         Ok(())
     }
 
-    /// Skips from `next` to the next readable offset.
+    /// On the leader, only intact batches. An ordinary read begins at an index entry, and fails at any corrupt batch between
+    /// that and `next`.
+    fn read(&self, partition: &Partition, upto: Offset, leads: bool) -> Result<LogRead, ReadError> {
+        let offsets = self.next..upto;
+        let read = partition.read_for_replay(offsets.clone(), STEP_BYTES);
+        let is_suspect = match &read {
+            Ok(read) => leads && !partition.looks_intact(self.next, read),
+            Err(ReadError::Corrupt { .. }) => leads,
+            Err(ReadError::File(error)) => {
+                leads && error.is_of_device() && self.failures == RETRIES
+            }
+            Err(_) => false,
+        };
+        if is_suspect {
+            partition.read_around_damage(offsets, STEP_BYTES)
+        } else {
+            read
+        }
+    }
+
+    /// Skips the corrupt range at `next`, and no intact batch.
     fn skip_corrupt(&mut self, partition: &Partition, upto: Offset) -> Result<(), Stopped> {
-        self.damage_begins(partition, self.next)?;
-        self.next = partition.offset_after_corrupt(self.next)?.min(upto);
-        if self.next == upto {
-            self.damage_ends(partition, upto);
+        let offset = self.next;
+        let next = match self.confirm_lost(partition, offset)? {
+            Some(finding) => finding.upto,
+            None => partition.offset_after_corrupt(offset)?,
+        };
+        if self.survey.is_none() {
+            // It fails while the log waits for a checkpoint.
+            self.survey = Some(
+                partition
+                    .survey_damage_now()
+                    .map_err(|_| Stopped::Repairing)?,
+            );
+        }
+        let ranges = self
+            .survey
+            .iter()
+            .flatten()
+            .filter(|range| range.offsets.contains(&offset));
+        for marker in ranges.flat_map(CorruptRange::markers) {
+            self.shard.replay_marker(marker.producer_id, marker.result);
+        }
+        self.next = next.min(upto);
+        self.damaged += 1;
+        self.shard.records_skipped(offset);
+        if self.damaged <= REPORTED_MAX {
+            S::log_event(
+                partition.partition,
+                ShardEvent::Damaged {
+                    offset,
+                    next: self.next,
+                },
+            );
         }
         Ok(())
     }
 
-    /// Begins a skipped range, unless another replica still has it.
-    fn damage_begins(&mut self, partition: &Partition, at: Offset) -> Result<(), Stopped> {
+    /// The corrupt range at an offset, unless another replica or the store may still have it. `None` if the log finds none
+    /// although reads fail.
+    fn confirm_lost(
+        &mut self,
+        partition: &Partition,
+        at: Offset,
+    ) -> Result<Option<Finding>, Stopped> {
         let finding = partition.report_corrupt(at);
         let is_lost = finding.is_some_and(|finding| finding.is_lost);
         if !is_lost && partition.leads_with_other_complete_replica() {
@@ -354,20 +421,7 @@ impl<S: ServedShard> Loaded<S> {
         if !is_lost && (finding.is_some() || reread_at != Some(at)) {
             return Err(Stopped::Repairing);
         }
-        self.damaged_from.get_or_insert(at);
-        Ok(())
-    }
-
-    /// Ends the skipped range, if there is one, at `next`.
-    fn damage_ends(&mut self, partition: &Partition, next: Offset) {
-        let Some(offset) = self.damaged_from.take() else {
-            return;
-        };
-        self.damaged += 1;
-        self.shard.records_skipped(offset);
-        if self.damaged <= REPORTED_MAX {
-            S::log_event(partition.partition, ShardEvent::Damaged { offset, next });
-        }
+        Ok(finding)
     }
 
     fn batch(&mut self, partition: &Partition, bytes: &Bytes) {

@@ -26,6 +26,7 @@ use self::interface::{
 use self::shard::{RegistryShard, Reply, Request, Snapshot};
 use super::{CoordinatorRuntime, load};
 use crate::replica::manager::ReplicaManager;
+use crate::replica::partition::Partition;
 
 /// The only partition of `_schemas`.
 pub(crate) const PARTITION: PartitionId = PartitionId::new(0);
@@ -53,6 +54,8 @@ pub(crate) struct RegistryCoordinator {
     runtime: CoordinatorRuntime<RegistryShard>,
     /// The topic that the registry owns. Locked while the shard is started or ended.
     topic: Mutex<Option<TopicId>>,
+    /// How often that topic may have lost records. Set before a shard starts, so that it is as new as the log.
+    losses: Mutex<u32>,
     /// The state may not grow beyond this.
     bytes_max: usize,
     writes: Arc<Semaphore>,
@@ -74,6 +77,7 @@ impl RegistryCoordinator {
         Self {
             runtime: CoordinatorRuntime::new(env, config.node_id, replicas, registry),
             topic: Mutex::default(),
+            losses: Mutex::default(),
             bytes_max,
             writes: Arc::new(Semaphore::new(1)),
             checks: Arc::new(Semaphore::new(1)),
@@ -158,8 +162,16 @@ impl RegistryCoordinator {
             self.runtime.lock_warm().clear();
         }
         if let Some(id) = owned {
+            *self.losses.lock() = image
+                .record_losses(id, PARTITION)
+                .map_or(0, |losses| losses.count);
             self.runtime.apply_partition(image, id, PARTITION);
         }
+    }
+
+    /// Loads the log again if the load has skipped a corrupt range of this partition.
+    pub(crate) fn reload(&self, image: &MetadataImage, partition: &Partition) {
+        self.runtime.reload(image, partition);
     }
 
     /// Serves a request whose permission the caller has checked. A caller that gives up leaves the queue,
@@ -202,6 +214,9 @@ impl RegistryCoordinator {
         }
         let is_full = state.size().bytes > self.bytes_max && request.method != "DELETE";
         let now = self.runtime.env.clock.wall();
+        let losses = *self.losses.lock();
+        let topic = self.topic.lock().filter(|_| writes && losses > 0);
+        let skips = topic.map_or_else(Vec::new, |topic| state.skip_lost_ids(topic, losses));
         let (response, records) =
             task::blocking(move || state.handle(&request, now, &environment)).await;
         if records.is_empty() {
@@ -212,7 +227,15 @@ impl RegistryCoordinator {
             let text = "The registry's memory is used up; delete schemas permanently, or raise chronik.memory.budget.bytes";
             return Ok(RegistryResponse::error(500, 50001, text));
         }
-        self.append(end, records, response).await
+        if !skips.is_empty() {
+            // The caller repeats the request, which then gets an id above the skipped ones.
+            let failure = self
+                .append(end, skips)
+                .await
+                .map_err(|_| Unserved::NotLeader)?;
+            return failure.ok_or(Unserved::NotLeader);
+        }
+        Ok(self.append(end, records).await?.unwrap_or(response))
     }
 
     /// Requests a snapshot that does not wait for an uncommitted change.
@@ -245,13 +268,12 @@ impl RegistryCoordinator {
         true
     }
 
-    /// Returns `response` once all records are committed.
+    /// Returns once all records are committed, or with the response that says why they cannot be written.
     async fn append(
         &self,
         mut end: Offset,
         records: Vec<Record>,
-        response: RegistryResponse,
-    ) -> Result<RegistryResponse, Unserved> {
+    ) -> Result<Option<RegistryResponse>, Unserved> {
         let mut unserved = Unserved::NotLeader;
         for batch in batches(records) {
             let request = Request::Append(end, batch);
@@ -260,13 +282,13 @@ impl RegistryCoordinator {
                 Ok(Reply::Stale | Reply::Failed(AppendFailed::NotLeader)) => return Err(unserved),
                 Ok(Reply::Failed(failed)) => {
                     let text = format!("Cannot write to _schemas: {}", cause(failed));
-                    return Ok(RegistryResponse::error(500, 50001, &text));
+                    return Ok(Some(RegistryResponse::error(500, 50001, &text)));
                 }
                 Ok(Reply::Snapshot(..)) | Err(_) => return Err(Unserved::UnknownOutcome),
             }
             unserved = Unserved::UnknownOutcome;
         }
-        Ok(response)
+        Ok(None)
     }
 }
 

@@ -21,6 +21,9 @@ pub(super) trait ServedShard: CoordinatorShard {
     /// Called while the log is read: records from this offset on are corrupt or unreadable.
     fn records_skipped(&mut self, _offset: Offset) {}
 
+    /// Called while the log is read: a salvage or an unclean election has removed records before this point.
+    fn records_lost(&mut self) {}
+
     /// Called after each request or deadline.
     fn log_notices(&mut self) {}
 

@@ -65,35 +65,27 @@ pub(super) enum Command<S: ServedShard> {
     Inspect(Box<dyn FnOnce(&S) + Send>),
 }
 
+/// What had the shard's state on this node before.
+pub(super) enum Predecessor<S> {
+    /// The follower, which may have replayed most of the log.
+    Follower(Option<Warm<S>>),
+    /// A task of the same leadership. It may append until this channel closes.
+    Task(watch::Receiver<Option<LoadFacts>>),
+}
+
 /// The owner of one shard's state.
 pub(super) struct ShardTask<S: ServedShard> {
-    env: Env,
-    partition: Arc<Partition>,
-    since: LeaderEpoch,
-    settings: S::Settings,
-    warm: Option<Warm<S>>,
-    serving_since: Arc<OnceLock<Instant>>,
+    pub(super) env: Env,
+    pub(super) partition: Arc<Partition>,
+    pub(super) since: LeaderEpoch,
+    pub(super) settings: S::Settings,
+    pub(super) predecessor: Predecessor<S>,
+    /// The log may have lost records of the leader epochs before this one.
+    pub(super) lost_before: Option<LeaderEpoch>,
+    pub(super) serving_since: Arc<OnceLock<Instant>>,
 }
 
 impl<S: ServedShard> ShardTask<S> {
-    pub(super) fn new(
-        env: Env,
-        partition: Arc<Partition>,
-        since: LeaderEpoch,
-        settings: S::Settings,
-        warm: Option<Warm<S>>,
-        serving_since: Arc<OnceLock<Instant>>,
-    ) -> Self {
-        Self {
-            env,
-            partition,
-            since,
-            settings,
-            warm,
-            serving_since,
-        }
-    }
-
     /// Loads the shard, serves it, and finally fails the pending requests.
     pub(super) async fn run(
         self,
@@ -101,12 +93,23 @@ impl<S: ServedShard> ShardTask<S> {
         loading: watch::Sender<Option<LoadFacts>>,
     ) {
         let started = self.env.clock.now();
-        let warm = match self.warm {
-            Some(warm) => warm.finish().await,
-            None => None,
+        let warm = match self.predecessor {
+            Predecessor::Follower(Some(warm)) => warm.finish().await,
+            Predecessor::Follower(None) => None,
+            Predecessor::Task(mut running) => {
+                while running.changed().await.is_ok() {}
+                None
+            }
         };
         let known = warm.as_ref().map_or(0, |warm| warm.records);
-        let loaded = load(&self.env.clock, &self.partition, self.settings, warm).await;
+        let loaded = load(
+            &self.env.clock,
+            &self.partition,
+            self.settings,
+            warm,
+            self.lost_before,
+        )
+        .await;
         let partition = self.partition.partition;
         let Some(loaded) = loaded else {
             S::log_event(partition, ShardEvent::Abandoned);

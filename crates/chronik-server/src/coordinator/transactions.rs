@@ -190,6 +190,15 @@ impl TransactionCoordinator {
         Ok(all)
     }
 
+    /// Loads the partition's log again if the load has skipped a corrupt range.
+    pub(crate) fn reload(
+        &self,
+        image: &MetadataImage,
+        partition: &crate::replica::partition::Partition,
+    ) {
+        self.runtime.reload(image, partition);
+    }
+
     /// Applies a metadata change, after the partitions have. Called in the order of the metadata log.
     pub(crate) fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
         self.runtime.apply(image, delta);
@@ -237,6 +246,14 @@ fn unexpected(reply: &Reply) -> ! {
 
 impl ServedShard for TransactionShard {
     const TOPIC: &'static str = TRANSACTION_STATE;
+
+    fn records_skipped(&mut self, _offset: chronik_types::Offset) {
+        self.note_lost_records();
+    }
+
+    fn records_lost(&mut self) {
+        self.note_lost_records();
+    }
 
     fn log_event(partition: PartitionId, event: ShardEvent<'_, Self>) {
         match event {

@@ -134,7 +134,7 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("cleanup", cleanup::run(Arc::clone(broker)));
     tasks.spawn("rebuilds", rebuilds::run(Arc::clone(broker)));
-    tasks.spawn("repair", repair::run(Arc::clone(broker)));
+    tasks.spawn("repair", repair::run(Arc::clone(services)));
     let node = Arc::clone(broker);
     tasks.spawn("traffic history", history::sample_traffic(node));
     tasks.spawn("group history", history::sample_groups(Arc::clone(broker)));

@@ -92,7 +92,7 @@ pub(super) async fn node(
         .serve_http(&pages, plugins.console, &mut tasks)
         .await?;
     let registry = setup.serve_registry(&pages, &mut tasks).await?;
-    let storage = Storage::open(&setup, &pages).await?;
+    let storage = Storage::open(&setup, &pages, plugins.store.as_ref()).await?;
     let mut cluster = Cluster::start(&setup, &storage).await?;
 
     let (image, published) = watch::channel(Arc::new(MetadataImage::default()));
@@ -253,7 +253,11 @@ struct Storage {
 }
 
 impl Storage {
-    async fn open(setup: &Setup, pages: &Pages) -> Result<Self, StartError> {
+    async fn open(
+        setup: &Setup,
+        pages: &Pages,
+        store: Option<&chronik_io::store::Store>,
+    ) -> Result<Self, StartError> {
         let Setup { env, config, .. } = setup;
         let voters = voters(config);
         let is_listed = voters.iter().any(|v| v.node_id == config.node_id);
@@ -274,6 +278,14 @@ impl Storage {
         setup.health.enter(Stage::Recovering);
         let progress = Arc::clone(&pages.recovery);
         let (logs, report) = storage::recover(env, config, &data_dir, progress).await?;
+        let backup = store.zip(*data_dir.cluster_id().borrow());
+        Box::pin(crate::remote::complete_salvaged_logs(
+            env,
+            &data_dir.path,
+            &logs,
+            backup,
+        ))
+        .await;
         let reserve = config.disk_reserve_bytes;
         let disk_space = DiskSpace::new(env.clone(), data_dir.path.clone(), reserve);
         let disk_space = Arc::new(disk_space.with_journal(logs.clone()));

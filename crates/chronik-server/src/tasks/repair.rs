@@ -1,7 +1,7 @@
-//! Repairs corrupt ranges of this node's logs with batches from other replicas (decision 0016).
+//! Repairs corrupt ranges of this node's logs with batches from other replicas, or else from the store (decision 0016).
 //!
 //! A leader that finds damage also hands over its leadership, once. Keeps I1: nothing is deleted, and
-//! a range that no replica can supply stays as it is and is tried again.
+//! a range that none of them can supply stays as it is and is tried again.
 //! Absent: finding damage, which reads and the scrub do.
 
 use std::collections::BTreeMap;
@@ -15,9 +15,11 @@ use chronik_types::{ChronikVersion, LeaderEpoch, NodeId, Offset};
 
 use crate::broker::Broker;
 use crate::peer::{Channel, PeerApiKey};
+use crate::remote::StoreError;
 use crate::replica::partition::Partition;
 use crate::replica::range_fetch::{RangeFetch, decode_response};
 use crate::replica::replication::TopicIdPartition;
+use crate::services::Services;
 
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(8);
@@ -36,17 +38,24 @@ struct Episode {
     failures: BTreeMap<Offset, String>,
 }
 
+/// One attempt at all corrupt ranges.
+struct Round<'a> {
+    node: &'a Services,
+    /// A store that hangs delays the other repairs only once.
+    store_failure: Option<String>,
+}
+
 /// Why a range was not repaired.
 enum Failure {
     /// The log has changed, or needs a checkpoint first.
     Busy,
-    /// No other replica with all committed records can supply the range, for this reason.
+    /// Neither another replica with all committed records nor the store can supply the range, for this reason.
     Lost(&'static str),
     Other(String),
 }
 
 /// Runs until it is aborted. Has a timer only while something is corrupt.
-pub(crate) async fn run(node: Arc<Broker>) {
+pub(crate) async fn run(node: Arc<Services>) {
     let logs = node.replicas.logs();
     let mut episodes: BTreeMap<TopicIdPartition, Episode> = BTreeMap::new();
     let mut pause = RETRY_MIN;
@@ -57,12 +66,16 @@ pub(crate) async fn run(node: Arc<Broker>) {
             () = tokio::time::sleep(pause), if !episodes.is_empty() => (pause * 2).min(RETRY_MAX),
         };
         let mut before = std::mem::take(&mut episodes);
+        let mut round = Round {
+            node: &node,
+            store_failure: None,
+        };
         for log in logs.damaged_logs() {
             let key = (log.key().topic_id, log.key().partition);
             let mut episode = before.remove(&key).unwrap_or_default();
             if let Ok(partition) = node.replicas.get(key.0, key.1) {
                 hand_over(&partition, &mut episode);
-                repair_partition(&node, &partition, &mut episode).await;
+                repair_partition(&mut round, &partition, &mut episode).await;
             }
             if !log.findings().is_empty() {
                 episodes.insert(key, episode);
@@ -79,11 +92,12 @@ fn hand_over(partition: &Partition, episode: &mut Episode) {
     }
 }
 
-async fn repair_partition(node: &Broker, partition: &Partition, episode: &mut Episode) {
+async fn repair_partition(round: &mut Round<'_>, partition: &Partition, episode: &mut Episode) {
     let mut logged = std::mem::take(&mut episode.failures);
     for finding in partition.corrupt_ranges() {
         let mut from = finding.from;
-        let Err(failure) = repair_range(node, partition, &mut from).await else {
+        let Err(failure) = repair_range(round, partition, &mut from).await else {
+            round.node.reload_coordinator(partition);
             continue;
         };
         partition.set_range_lost(from, matches!(failure, Failure::Lost(_)));
@@ -93,7 +107,7 @@ async fn repair_partition(node: &Broker, partition: &Partition, episode: &mut Ep
             Failure::Other(reason) => reason,
         };
         if logged.remove(&from).as_ref() != Some(&reason) {
-            tracing::error!(event = "segment_not_repaired", partition = %partition.name(), %from, upto = %finding.upto, reason, "cannot repair a corrupt range; it is kept, and the other records are still served. If no replica has it, `chronik topic salvage {}` drops only this range", partition.topic);
+            tracing::error!(event = "segment_not_repaired", partition = %partition.name(), %from, upto = %finding.upto, reason, "cannot repair a corrupt range; it is kept, and the other records are still served. If neither a replica nor the backup has it, `chronik topic salvage {}` drops only this range", partition.topic);
         }
         episode.failures.insert(from, reason);
     }
@@ -101,7 +115,7 @@ async fn repair_partition(node: &Broker, partition: &Partition, episode: &mut Ep
 
 /// Repairs a range piece by piece; `from` is moved to where the rest of it begins.
 async fn repair_range(
-    node: &Broker,
+    round: &mut Round<'_>,
     partition: &Partition,
     from: &mut Offset,
 ) -> Result<(), Failure> {
@@ -113,12 +127,65 @@ async fn repair_range(
             return Ok(());
         };
         *from = damage.offsets.start;
-        let (source, upto) = repair_piece(node, partition, &damage, end).await?;
+        let (source, upto) = match repair_piece(round.node, partition, &damage, end).await {
+            Ok((replica, upto)) => (replica.to_string(), upto),
+            Err(Failure::Busy) => return Err(Failure::Busy),
+            Err(failure) => {
+                let upto = Box::pin(repair_from_store(round, partition, &damage, end)).await?;
+                ("store".to_owned(), upto.ok_or(failure)?)
+            }
+        };
         if upto == end {
-            tracing::warn!(event = "segment_repaired", partition = %partition.name(), from = %first, %upto, %source, "repaired a corrupt range with another replica's batches");
+            tracing::warn!(event = "segment_repaired", partition = %partition.name(), from = %first, %upto, %source, "repaired a corrupt range with the batches of another replica or the backup");
             return Ok(());
         }
         *from = upto;
+    }
+}
+
+/// Returns up to where the range is repaired; `None` if the store lacks its start.
+async fn repair_from_store(
+    round: &mut Round<'_>,
+    partition: &Partition,
+    damage: &Damage,
+    end: Offset,
+) -> Result<Option<Offset>, Failure> {
+    let node = round.node;
+    let unavailable = |reason: &str| {
+        Failure::Other(format!(
+            "the backup may have the range, but its store cannot be read: {reason}"
+        ))
+    };
+    if let Some(reason) = &round.store_failure {
+        let is_backed_up = node.image().is_backed_up(&partition.topic);
+        return if is_backed_up {
+            Err(unavailable(reason))
+        } else {
+            Ok(None)
+        };
+    }
+    let stored = node.remote.stored_log(partition).await;
+    let Some(stored) = stored.map_err(|reason| unavailable(round.store_failure.insert(reason)))?
+    else {
+        return Ok(None);
+    };
+    let intact = match stored
+        .read_for(partition, damage.offsets.start..end, PIECE_BYTES)
+        .await
+    {
+        Ok(Some(intact)) => intact,
+        Ok(None) | Err(StoreError::Damaged { .. }) => return Ok(None),
+        Err(StoreError::Unavailable(reason)) => {
+            return Err(unavailable(round.store_failure.insert(reason)));
+        }
+    };
+    let upto = intact.next_offset;
+    partition.note_source_removal(stored.removal_offset());
+    match partition.repair(damage.clone(), intact).await {
+        Ok(()) => Ok(Some(upto)),
+        Err(LogError::Corrupt(_)) => Ok(None),
+        Err(LogError::Busy) => Err(Failure::Busy),
+        Err(error) => Err(Failure::Other(error.to_string())),
     }
 }
 

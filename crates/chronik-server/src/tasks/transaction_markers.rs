@@ -98,7 +98,11 @@ impl MarkerSender {
     fn handle(&mut self, event: Event) {
         match event {
             Event::Prepared(number, Some(transactions)) => self.add(number, transactions),
-            Event::Prepared(number, None) => self.queue.cancel(number),
+            Event::Prepared(number, None) => {
+                self.queue.cancel(number);
+                // A shard that is loaded again after a repair has a new handle.
+                self.follow_metadata();
+            }
             Event::Sent(batch, codes) => {
                 let retries = self.queue.finish(self.node.env.clock.now(), batch, &codes);
                 let metrics = &self.node.transactions.metrics;

@@ -111,6 +111,7 @@ impl TransactionShard {
             timeout_max: self.settings.timeout_max,
             owner: request.owner,
             unused: request.unused_id.map(|id| Producer { id, epoch }),
+            is_outdated: self.outdated.contains(&id),
         };
         let is_end = matches!(request.operation, Operation::End { .. });
         let (change, reply) = match rules.decide(current, &request.operation) {

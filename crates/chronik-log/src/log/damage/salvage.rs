@@ -13,7 +13,7 @@ use bytes::Bytes;
 use chronik_io::fs::{File, OpenMode};
 use chronik_io::task::{blocking, detached};
 use chronik_protocol::{filler_batch, marker_batch, rewrite_base_offset_and_epoch};
-use chronik_types::{Offset, ProducerId, Timestamp};
+use chronik_types::{Offset, ProducerId, Timestamp, TransactionMarker};
 
 use super::lost_markers::{LostMarker, LostMarkers, Outcome, fits};
 use crate::batch::Header;
@@ -46,6 +46,18 @@ impl CorruptRange {
     /// Where the transactions lie that would be aborted because their outcome is lost.
     pub fn doubtful_transactions(&self) -> impl Iterator<Item = Range<Offset>> {
         self.markers.iter().filter_map(|lost| lost.doubtful.clone())
+    }
+
+    /// The markers that the range has held, as far as the log knows their outcomes. The others are aborts.
+    pub fn markers(&self) -> impl Iterator<Item = TransactionMarker> {
+        self.markers.iter().map(|lost| lost.marker)
+    }
+
+    /// Leaves the offsets from `end` on to a repair. A range with markers stays whole, because their offsets are unknown.
+    pub fn shorten(&mut self, end: Offset) {
+        if self.markers.is_empty() && self.offsets.start < end {
+            self.offsets.end = end.min(self.offsets.end);
+        }
     }
 
     fn is_one_data_batch(&self) -> bool {
@@ -246,7 +258,9 @@ impl PartitionLog {
         let damage = self
             .locate_damage(offsets.start)
             .map_err(unreadable)?
-            .filter(|damage| damage.offsets == *offsets);
+            .filter(|damage| {
+                damage.offsets.start == offsets.start && damage.offsets.end >= offsets.end
+            });
         let damage = damage.ok_or_else(|| {
             LogError::Corrupt("the range has changed meanwhile; try again".to_owned())
         })?;

@@ -126,7 +126,7 @@ impl Led {
     fn load(&self) -> tokio::task::JoinHandle<Option<Loaded<GroupShard>>> {
         let (clock, partition) = (self.clock.clone(), Arc::clone(&self.partition));
         tokio::spawn(async move {
-            load::<GroupShard>(&clock, &partition, Settings::default(), None).await
+            load::<GroupShard>(&clock, &partition, Settings::default(), None, None).await
         })
     }
 }

@@ -50,6 +50,11 @@ pub trait RegistryState: Send {
     /// Records that keep the highest ids through compaction, where another registry has written none.
     fn missing_id_records(&self) -> Vec<RegistryRecord>;
 
+    /// Records that skip the ids that the topic may have held before so many losses of records, unless the log has them.
+    fn skip_lost_ids(&self, _topic: chronik_types::TopicId, _losses: u32) -> Vec<RegistryRecord> {
+        Vec::new()
+    }
+
     /// How much the state holds, in constant time.
     fn size(&self) -> RegistrySize;
 

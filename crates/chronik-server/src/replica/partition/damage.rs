@@ -25,6 +25,26 @@ impl Partition {
         self.log.finding_at(offset)
     }
 
+    /// Whether batches that were read at `from` show no sign of damage.
+    pub(crate) fn looks_intact(&self, from: Offset, read: &LogRead) -> bool {
+        self.log.looks_intact(from, read)
+    }
+
+    /// Reads only intact batches, also behind a corrupt one. May wait for the disk.
+    pub(crate) fn read_around_damage(
+        &self,
+        offsets: std::ops::Range<Offset>,
+        bytes_max: usize,
+    ) -> Result<LogRead, ReadError> {
+        self.log
+            .read_verified(offsets.start, bytes_max, offsets.end)
+    }
+
+    /// As [`Self::survey_damage`], for a thread that may wait for the disk.
+    pub(crate) fn survey_damage_now(&self) -> Result<Vec<CorruptRange>, LogError> {
+        self.log.survey_damage()
+    }
+
     /// The next offset after a corrupt one from which the log can be read. May wait for the disk.
     pub(crate) fn offset_after_corrupt(&self, offset: Offset) -> Result<Offset, ReadError> {
         self.log.next_indexed(offset)

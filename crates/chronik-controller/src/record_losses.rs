@@ -1,0 +1,155 @@
+//! Counts how often a log that holds ids may have lost records: by a salvage, an unclean election or a recreation.
+//!
+//! The log itself cannot show which ids it has lost, so its coordinator moves past all that it may have held (I17). Each
+//! count is a configuration of the metadata log, which no client can read:
+//!
+//! ```text
+//! chronik.lost.TOPIC_ID.PARTITION = 1;COUNT;LEADER_EPOCH
+//! ```
+//! These are the version, the number of losses, and the leader epoch from which on no record is lost.
+
+use chronik_types::{
+    ChronikVersion, ErrorCode, LeaderEpoch, PartitionId, TRANSACTION_STATE, TopicId, TopicName,
+};
+
+use crate::error::{ApiError, ItemResult};
+use crate::image::MetadataImage;
+use crate::record::MetadataRecord;
+use crate::registry_topic::{self, metadata_log};
+use crate::request::{AlterConfigOp, ConfigAlteration};
+
+const PREFIX: &str = "chronik.lost.";
+
+/// The losses of one partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Losses {
+    /// At least 1.
+    pub count: u32,
+    /// Only records of earlier leader epochs are lost.
+    pub before_epoch: LeaderEpoch,
+}
+
+impl Losses {
+    fn parse(text: &str) -> Option<Self> {
+        let (count, epoch) = text.strip_prefix("1;")?.split_once(';')?;
+        Some(Self {
+            count: count.parse().ok()?,
+            before_epoch: LeaderEpoch::new(epoch.parse().ok()?),
+        })
+    }
+}
+
+impl MetadataImage {
+    /// `None` if the partition has lost nothing, or holds no ids.
+    #[must_use]
+    pub fn record_losses(&self, topic: TopicId, partition: PartitionId) -> Option<Losses> {
+        Losses::parse(self.config(&metadata_log(), &name(topic, partition))?)
+    }
+}
+
+/// Whether the topic has schema ids, or the producer epochs of transactional ids.
+#[must_use]
+pub fn holds_ids(topic: &TopicName) -> bool {
+    [registry_topic::TOPIC, TRANSACTION_STATE].contains(&topic.as_str())
+}
+
+/// The request that counts one more loss, before a salvage.
+#[must_use]
+pub fn alteration(topic: TopicId, partition: PartitionId) -> ConfigAlteration {
+    ConfigAlteration {
+        resource: metadata_log(),
+        ops: vec![(
+            name(topic, partition),
+            AlterConfigOp::Append(Some(String::new())),
+        )],
+        replace: false,
+    }
+}
+
+/// The records for an [`alteration`]; `None` for any other.
+pub(crate) fn decide(
+    image: &MetadataImage,
+    alteration: &ConfigAlteration,
+) -> Option<ItemResult<Vec<MetadataRecord>>> {
+    let ([(name, _)], true) = (&alteration.ops[..], alteration.resource == metadata_log()) else {
+        return None;
+    };
+    let (topic, partition) = name.strip_prefix(PREFIX)?.split_once('.')?;
+    let topic = TopicId::new(topic.parse().ok()?);
+    let partition = PartitionId::new(partition.parse().ok()?);
+    let state = image.topic_by_id(topic)?.partition(partition)?;
+    Some(
+        match image.running_node_without(ChronikVersion::Decisions) {
+            Some(node) => Err(ApiError::new(
+                ErrorCode::UnsupportedVersion,
+                format!("node {node} runs an older release"),
+            )),
+            None => Ok(vec![one_more(
+                image,
+                topic,
+                partition,
+                state.leader_epoch.next(),
+            )]),
+        },
+    )
+}
+
+/// Adds a record for each unclean election and each recreation among those of a decision.
+pub(crate) fn add_for_unclean_elections(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
+    let loss = |record: &MetadataRecord| {
+        let MetadataRecord::PartitionChanged {
+            topic,
+            partition,
+            registration,
+        } = record
+        else {
+            return None;
+        };
+        let epoch = registration.unclean_epoch?;
+        let known = image
+            .topic_by_id(*topic)
+            .filter(|known| holds_ids(&known.name))?;
+        let is_new = known.partition(*partition)?.unclean_epoch != Some(epoch);
+        (is_new
+            && image
+                .running_node_without(ChronikVersion::Decisions)
+                .is_none())
+        .then(|| one_more(image, *topic, *partition, epoch))
+    };
+    let losses: Vec<_> = records.iter().filter_map(loss).collect();
+    records.extend(losses);
+}
+
+fn one_more(
+    image: &MetadataImage,
+    topic: TopicId,
+    partition: PartitionId,
+    before_epoch: LeaderEpoch,
+) -> MetadataRecord {
+    let count = image
+        .record_losses(topic, partition)
+        .map_or(1, |losses| losses.count.saturating_add(1));
+    MetadataRecord::ConfigChanged {
+        resource: metadata_log(),
+        name: name(topic, partition),
+        value: Some(format!("1;{count};{before_epoch}")),
+    }
+}
+
+fn name(topic: TopicId, partition: PartitionId) -> String {
+    format!("{PREFIX}{topic}.{partition}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_count_of_version_1_is_read() {
+        let losses = Losses {
+            count: 2,
+            before_epoch: LeaderEpoch::new(7),
+        };
+        assert_eq!(Losses::parse("1;2;7"), Some(losses));
+    }
+}

@@ -1,0 +1,113 @@
+//! The file `salvaged-logs`, in which `chronik log salvage` names the logs that may have lost their end. The next start
+//! completes them from the backup, and removes the file.
+//!
+//! ```text
+//! 0                        the version
+//! <topic id> <partition>   one line for each log
+//! ```
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use chronik_io::fs::{Disk, OpenMode, read_up_to};
+use chronik_types::{PartitionId, TopicId};
+
+use crate::error::FileError;
+use crate::index::open_if_there;
+
+const FILE_NAME: &str = "salvaged-logs";
+
+/// The list of a data directory.
+#[derive(Debug)]
+pub struct SalvagedLogs {
+    root: PathBuf,
+}
+
+impl SalvagedLogs {
+    /// The file need not exist.
+    #[must_use]
+    pub fn of(data_dir: &Path) -> Self {
+        Self {
+            root: data_dir.to_owned(),
+        }
+    }
+
+    /// Of the file.
+    #[must_use]
+    pub fn path(&self) -> PathBuf {
+        self.root.join(FILE_NAME)
+    }
+
+    /// `None` without the file.
+    pub fn read(&self, disk: &dyn Disk) -> Result<Option<Vec<(TopicId, PartitionId)>>, FileError> {
+        let path = self.path();
+        let Some(file) = open_if_there(disk, &path, OpenMode::Read)? else {
+            return Ok(None);
+        };
+        let bytes = file
+            .len()
+            .and_then(|len| read_up_to(&*file, 0, usize::try_from(len).unwrap_or(0)));
+        let bytes = bytes.map_err(|e| FileError::new("read", &path, e))?;
+        Ok(Some(decode(&String::from_utf8_lossy(&bytes))))
+    }
+
+    /// Adds logs to those of an earlier salvage.
+    pub(super) async fn add(
+        &self,
+        disk: &dyn Disk,
+        logs: impl Iterator<Item = (TopicId, PartitionId)>,
+    ) -> Result<(), FileError> {
+        let mut all = self.read(disk)?.unwrap_or_default();
+        all.extend(logs);
+        all.sort_unstable();
+        all.dedup();
+        let lines: Vec<_> = all
+            .iter()
+            .map(|(topic, partition)| format!("{topic} {partition}\n"))
+            .collect();
+        let path = self.path();
+        let failed = |e| FileError::new("write", &path, e);
+        let file = disk.open(&path, OpenMode::CreateOrOpen).map_err(failed)?;
+        file.commit(vec![format!("0\n{}", lines.concat()).into()], 0)
+            .await
+            .map_err(failed)?;
+        disk.sync_dir(&self.root).await.map_err(failed)
+    }
+
+    /// Removes the file durably.
+    pub async fn remove(&self, disk: &dyn Disk) -> Result<(), FileError> {
+        let path = self.path();
+        let failed = |e| FileError::new("remove", &path, e);
+        match disk.remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(error)),
+            _ => disk.sync_dir(&self.root).await.map_err(failed),
+        }
+    }
+}
+
+fn decode(text: &str) -> Vec<(TopicId, PartitionId)> {
+    let parse = |line: &str| {
+        let (topic, partition) = line.split_once(' ')?;
+        Some((
+            TopicId::new(topic.parse().ok()?),
+            PartitionId::new(partition.parse().ok()?),
+        ))
+    };
+    text.lines().filter_map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_stored_list_of_version_0_is_read() {
+        let log = (
+            TopicId::new(Uuid::from_bytes([0x41; 16])),
+            PartitionId::new(3),
+        );
+        assert_eq!(decode("0\nQUFBQUFBQUFBQUFBQUFBQQ 3\n"), [log]);
+    }
+}
