@@ -11,6 +11,7 @@ mod dead_letters;
 mod findings;
 mod levels;
 mod links;
+mod offline_logs;
 mod overview;
 mod racks;
 mod status;
@@ -154,7 +155,9 @@ impl Health {
             code::UPGRADE_PENDING,
             levels.and_then(|levels| levels.pending()),
         );
-        health.add_all(code::NEXT_STEP, next_step(overview));
+        let next_step =
+            offline_logs::next_step(&health.partitions, overview).or_else(|| next_step(overview));
+        health.add_all(code::NEXT_STEP, next_step);
         health.add_all(code::DRAIN_STALLED, stalled_drains(overview));
         let blocks_group = overview
             .reported
@@ -456,7 +459,11 @@ fn command(
     overview: &Overview,
 ) -> Option<String> {
     let address = |node: &NodeId| {
-        let registered = overview.nodes.get(node)?.registered.as_ref()?;
+        let node = overview
+            .nodes
+            .get(node)
+            .filter(|node| !node.is_offline(topic, id))?;
+        let registered = node.registered.as_ref()?;
         (!registered.fenced).then_some(registered.addr.as_str())
     };
     let mut awaited = awaited(partition).into_iter();

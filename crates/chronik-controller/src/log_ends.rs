@@ -106,17 +106,13 @@ impl MetadataImage {
         logs
     }
 
-    /// The running replicas of an offline partition; empty unless only their logs can decide between them.
+    /// The running replicas of an offline partition.
     pub(crate) fn rivals(&self, state: &PartitionRegistration) -> Vec<NodeId> {
-        if state.leader.is_some() || state.elr.iter().any(|node| self.is_active(*node)) {
-            return Vec::new();
-        }
-        let running = state.replicas.iter().copied();
-        let running: Vec<_> = running.filter(|node| self.is_active(*node)).collect();
-        if running.len() > 1 {
-            running
-        } else {
-            Vec::new()
-        }
+        let replicas = state
+            .replicas
+            .iter()
+            .copied()
+            .filter(|_| state.leader.is_none());
+        replicas.filter(|node| self.is_active(*node)).collect()
     }
 }

@@ -154,7 +154,7 @@ impl<'a> Elections<'a> {
         Ok(())
     }
 
-    /// The running replica with the longest log, if log ends were collected. The first replica wins a tie.
+    /// The running replica with the longest usable log, if log ends were collected. The first replica wins a tie.
     fn longest_replica(
         &self,
         topic: &TopicImage,
@@ -164,15 +164,42 @@ impl<'a> Elections<'a> {
         let Some(ends) = self.log_ends else {
             return Ok(None);
         };
-        let mut reported = Vec::new();
-        for node in self.image.rivals(state) {
-            let end = ends.get(&(topic.id, id, node)).ok_or_else(|| {
-                let text = format!("Node {node} did not report where its log ends; try again.");
-                ApiError::new(ErrorCode::EligibleLeadersNotAvailable, text)
-            })?;
-            reported.push((node, *end));
+        let rivals = self.image.rivals(state);
+        let end_of = |node: &NodeId| Some((*node, *ends.get(&(topic.id, id, *node))?));
+        let usable: Vec<_> = rivals
+            .iter()
+            .filter_map(end_of)
+            .filter(|(_, end)| end.is_usable)
+            .collect();
+        let eligible: Vec<_> = usable
+            .iter()
+            .copied()
+            .filter(|(node, _)| state.elr.contains(node))
+            .collect();
+        if !eligible.is_empty() || rivals.is_empty() {
+            return Ok(log_ends::longest(&eligible));
         }
-        Ok(log_ends::longest(&reported))
+        let refuse = |text| Err(ApiError::new(ErrorCode::EligibleLeadersNotAvailable, text));
+        match rivals.iter().find(|node| end_of(node).is_none()) {
+            // A node of an older release collects no ends where there is no choice.
+            Some(_)
+                if rivals.len() == 1
+                    || rivals
+                        .iter()
+                        .any(|node| state.elr.contains(node) && end_of(node).is_none()) =>
+            {
+                Ok(None)
+            }
+            Some(node) => refuse(format!(
+                "Node {node} did not report where its log ends; try again."
+            )),
+            None if usable.is_empty() => refuse(format!(
+                "Every running replica has a log that is corrupt and offline. Start the other replicas, or stop node(s) {}, \
+                 run `chronik log salvage DATA_DIR` there, and start them again.",
+                crate::advice::ids(&rivals)
+            )),
+            None => Ok(log_ends::longest(&usable)),
+        }
     }
 }
 

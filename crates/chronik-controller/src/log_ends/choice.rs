@@ -70,7 +70,7 @@ impl PendingElection {
         self.candidates.iter().map(|candidate| candidate.node)
     }
 
-    /// Chooses among the replicas that have reported; `None` if no eligible one has.
+    /// Chooses among the replicas that have reported; `None` if no eligible one with a usable log has.
     pub fn choose<'a>(
         &self,
         tail_of: impl Fn(NodeId) -> Option<&'a LogTail>,
@@ -79,6 +79,8 @@ impl PendingElection {
             .candidates
             .iter()
             .filter_map(|candidate| Some((candidate, tail_of(candidate.node)?)))
+            // An offline log would keep the leadership from a replica that returns later.
+            .filter(|(_, tail)| tail.end.is_usable)
             .collect();
         reported.sort_by_key(|(candidate, tail)| (!tail.is_intact, !candidate.is_eligible));
         let longest = |admits: &dyn Fn(&Candidate, &LogTail) -> bool| {

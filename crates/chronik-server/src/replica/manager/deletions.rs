@@ -10,6 +10,8 @@ use chronik_types::{PartitionId, TopicId, TopicName};
 use super::ReplicaManager;
 use crate::replica::replication::TopicIdPartition;
 
+const AFTER_UNCLEAN_ELECTION: &str =
+    "the replica is corrupt, and may have records that an unclean election has given up";
 const REASSIGNED: &str =
     "the partition was reassigned to nodes that may lack records of this replica";
 
@@ -129,9 +131,12 @@ impl ReplicaManager {
         told: &PartitionRegistration,
     ) {
         self.retire_partition(key);
+        let log = Vec::from_iter(self.logs.get(key.0, key.1));
         if told.adding.contains(&self.node) {
-            let log = self.logs.get(key.0, key.1);
-            return self.set_aside(log.into_iter().collect(), REASSIGNED).await;
+            return self.set_aside(log, REASSIGNED).await;
+        }
+        if told.unclean_epoch.is_some() {
+            return self.set_aside(log, AFTER_UNCLEAN_ELECTION).await;
         }
         tracing::warn!(event = "damaged_log_replaced", %topic, partition = %key.1, "deleting a corrupt log to replicate it again from the leader");
         self.delete_logs(vec![key]).await;

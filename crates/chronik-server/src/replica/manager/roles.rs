@@ -69,9 +69,7 @@ impl ReplicaManager {
         }
     }
 
-    /// Whether the log is offline and can be replicated again from a leader with all committed records. After an
-    /// unclean election it may hold the only copy of some records, and is kept. The exception is a replica that a
-    /// reassignment is adding, whose old records do not count.
+    /// Whether the log is offline and can be replicated again from the leader.
     fn can_replace_offline_log(
         &self,
         (topic, id): TopicIdPartition,
@@ -80,9 +78,7 @@ impl ReplicaManager {
         let is_led = state.leader.is_some_and(|leader| leader != self.node);
         let counts_here = state.isr.contains(&self.node) || state.elr.contains(&self.node);
         let is_offline = (self.logs.get(topic, id)).is_some_and(|log| log.is_offline());
-        let is_clean = state.unclean_epoch.is_none();
-        let is_added = state.adding.contains(&self.node);
-        is_led && !counts_here && is_offline && (is_clean || is_added)
+        is_led && !counts_here && is_offline
     }
 
     fn open(

@@ -1,0 +1,60 @@
+//! The next step for offline partitions whose replicas are running, but cannot open their logs.
+
+use std::collections::BTreeSet;
+
+use chronik_types::NodeId;
+use chronik_types::words::some_of;
+
+use super::{Ailing, Overview, State};
+
+/// `None` unless such a log keeps a partition offline.
+pub(super) fn next_step(partitions: &[Ailing], overview: &Overview) -> Option<String> {
+    let is_running = |id: &NodeId| {
+        let registered = overview
+            .nodes
+            .get(id)
+            .and_then(|node| node.registered.as_ref());
+        registered.is_some_and(|registered| !registered.fenced)
+    };
+    let mut names = Vec::new();
+    let mut corrupt = BTreeSet::new();
+    let mut down = BTreeSet::new();
+    for ailing in partitions
+        .iter()
+        .filter(|ailing| ailing.state == State::Offline && overview.quorum.is_ok())
+    {
+        let has_offline_log = |id: &NodeId| {
+            is_running(id) && overview.nodes[id].is_offline(&ailing.topic, ailing.partition)
+        };
+        let replicas = &ailing.known.replicas;
+        let is_about_to_lead = |id: &NodeId| {
+            ailing.known.leader.is_none()
+                && ailing.known.elr.contains(id)
+                && is_running(id)
+                && !has_offline_log(id)
+        };
+        if !replicas.iter().any(has_offline_log) || replicas.iter().any(is_about_to_lead) {
+            continue;
+        }
+        names.push(format!("{}-{}", ailing.topic, ailing.partition));
+        corrupt.extend(replicas.iter().copied().filter(has_offline_log));
+        down.extend(replicas.iter().copied().filter(|id| !is_running(id)));
+    }
+    let nodes = |ids: &BTreeSet<NodeId>| some_of(ids.iter().map(|id| format!("node {id}")));
+    let first = if down.is_empty() {
+        String::new()
+    } else {
+        format!(
+            "start {}, whose replicas may be intact; if that does not help, ",
+            nodes(&down)
+        )
+    };
+    (!names.is_empty()).then(|| {
+        format!(
+            "next step: the logs of {} are corrupt and offline on {}; {first}stop each of these nodes in turn, run `chronik log \
+             salvage DATA_DIR` there, and start it again",
+            some_of(&names),
+            nodes(&corrupt)
+        )
+    })
+}
