@@ -29,6 +29,25 @@ pub(crate) use real::direct::write_blocks;
 pub use sim::SimDisk;
 pub use sync_mark::SyncMark;
 
+/// The pause before a file is opened again, after the process had no descriptor left.
+pub const DESCRIPTOR_RETRY: std::time::Duration = std::time::Duration::from_millis(20);
+
+/// Opens a file. While the process has no descriptor left, it waits for one.
+pub async fn open_patiently(
+    disk: &dyn Disk,
+    path: &Path,
+    mode: OpenMode,
+) -> io::Result<Arc<dyn File>> {
+    loop {
+        match disk.open(path, mode) {
+            Err(error) if crate::is_too_many_open_files(&error) => {
+                tokio::time::sleep(DESCRIPTOR_RETRY).await
+            }
+            opened => return opened,
+        }
+    }
+}
+
 /// A wait for stable storage. Dropping it does not undo what was asked for.
 pub type IoFuture<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'static>>;
 

@@ -30,7 +30,12 @@ impl FileError {
     /// Whether disk space, a quota or file descriptors ran out. Nothing is corrupt, and the operation can be retried.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.is_out_of_space() || chronik_io::is_too_many_open_files(&self.source)
+        self.is_out_of_space() || self.lacks_descriptor()
+    }
+
+    /// Whether the process had no file descriptor left.
+    pub(crate) fn lacks_descriptor(&self) -> bool {
+        chronik_io::is_too_many_open_files(&self.source)
     }
 
     /// Whether the disk or a quota is full.

@@ -191,12 +191,8 @@ impl<E: Entry> Index<E> {
     }
 
     /// The file if it has entries that were never synced.
-    pub(crate) fn dirty_file(&self, disk: &dyn Disk) -> Result<Option<Arc<dyn File>>, FileError> {
-        if self.dirty {
-            open_if_there(disk, &self.path, OpenMode::ReadWrite)
-        } else {
-            Ok(None)
-        }
+    pub(crate) fn dirty_path(&self) -> Option<PathBuf> {
+        self.dirty.then(|| self.path.clone())
     }
 
     /// Whether entries wait for a sync.

@@ -157,7 +157,12 @@ impl SnapshotStore {
             clock.sleep_until(clock.now() + RETRY).await;
         }
         disk.sync_dir(&self.dir).await?;
-        for entry in disk.list(&self.dir)? {
+        let entries = match disk.list(&self.dir) {
+            // The next snapshot removes the older ones.
+            Err(error) if is_transient(&error) => Vec::new(),
+            listed => listed?,
+        };
+        for entry in entries {
             if entry.name.ends_with(SUFFIX) && entry.name < name {
                 remove_obsolete(&**disk, &self.dir.join(entry.name))?;
             }

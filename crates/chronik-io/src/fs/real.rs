@@ -70,6 +70,28 @@ impl RealDisk {
     }
 }
 
+impl RealDisk {
+    /// Runs background work that opens a file, and repeats it while the process has no descriptor left.
+    fn run_with_descriptor<T: Send + 'static>(
+        &self,
+        work: impl Fn() -> io::Result<T> + Clone + Send + 'static,
+    ) -> IoFuture<T> {
+        let pool = Arc::clone(&self.pool);
+        let mut attempt = pool.run(Urgency::Background, work.clone());
+        Box::pin(async move {
+            loop {
+                match attempt.await {
+                    Err(error) if crate::is_too_many_open_files(&error) => {
+                        tokio::time::sleep(super::DESCRIPTOR_RETRY).await
+                    }
+                    done => return done,
+                }
+                attempt = pool.run(Urgency::Background, work.clone());
+            }
+        })
+    }
+}
+
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut options = OpenOptions::new();
@@ -167,9 +189,7 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, path: &Path) -> IoFuture<()> {
         let path = path.to_path_buf();
-        self.pool.run(Urgency::Background, move || {
-            sync_directory(&open_directory(&path)?)
-        })
+        self.run_with_descriptor(move || sync_directory(&open_directory(&path)?))
     }
 
     fn sync_files(&self, files: Vec<Arc<dyn File>>) -> IoFuture<()> {
@@ -184,8 +204,7 @@ impl Disk for RealDisk {
 
     #[cfg(target_os = "linux")]
     fn sync_dirs(&self, dirs: Vec<PathBuf>) -> IoFuture<Vec<PathBuf>> {
-        self.pool
-            .run(Urgency::Background, move || sync_directories(dirs))
+        self.run_with_descriptor(move || sync_directories(dirs.clone()))
     }
 
     fn relocate_dir(&self, dir: &Path, parent: Option<&Path>, name: &str) -> io::Result<bool> {

@@ -410,13 +410,15 @@ impl PartitionLog {
         let due = match state.segments.back() {
             None => true,
             Some(active) => {
-                active.size > 0
-                    && (active.size + bytes > state.config.segment_bytes
-                        || active.size + bytes > self.shared.options.segment_bytes_max
-                        || active.size + bytes > u64::from(u32::MAX >> 1)
-                        || !active.can_hold(last.last_offset())
-                        || index_is_full(active, state.config.segment_index_bytes)
-                        || is_old(active, state, first.max_timestamp, now))
+                let is_full = active.size + bytes > self.shared.options.segment_bytes_max
+                    || active.size + bytes > u64::from(u32::MAX >> 1)
+                    || !active.can_hold(last.last_offset());
+                let is_due = active.size + bytes > state.config.segment_bytes
+                    || index_is_full(active, state.config.segment_index_bytes)
+                    || is_old(active, state, first.max_timestamp, now);
+                // A closed segment keeps its descriptor until a checkpoint. Without a further one, this segment grows on.
+                let is_postponed = active.dirty && self.shared.descriptors.are_used_up();
+                active.size > 0 && (is_full || (is_due && !is_postponed))
             }
         };
         if due {

@@ -3,6 +3,7 @@
 //! `begin` notes under the lock what is there and takes the files; they are synced without the
 //! lock; `finish` raises the recovery point and queues the state record. Only when that record
 //! is durable may the journal files with the covered operations be used again.
+//! Indexes are opened only then, some at a time, because a backfill can close thousands of segments between two checkpoints.
 //! A failed sync ends the process, so a file that was taken counts as clean.
 //! A checkpoint needs no free disk space, because the journal depends on it: what can be derived
 //! from the log is left out on a full disk, and written by a later checkpoint.
@@ -14,7 +15,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use chronik_io::ExitCode;
-use chronik_io::fs::{File, OpenMode};
+use chronik_io::fs::{File, OpenMode, open_patiently};
 use chronik_types::{Durability, Offset};
 use chronik_variants::BrokenVariant;
 use tokio::sync::oneshot;
@@ -45,6 +46,8 @@ pub(crate) struct CheckpointWork {
     pub(crate) log: Arc<PartitionLog>,
     scope: Scope,
     files: Vec<(PathBuf, Arc<dyn File>, u64)>,
+    /// Those with unsynced entries. They are not open.
+    indexes: Vec<PathBuf>,
     /// The partition's directory, if names in it changed.
     dir: Option<PathBuf>,
     /// A synced temporary file and the name it gets then.
@@ -66,22 +69,7 @@ pub(crate) struct CheckpointWork {
 pub(crate) async fn sync(shared: &Shared, works: &mut [CheckpointWork]) {
     write_large_snapshots(shared, works).await;
     let (disk, works) = (&shared.env.disk, &*works);
-    let taken = || works.iter().flat_map(|work| &work.files);
-    let first = taken().next().map(|(path, ..)| path);
-    let Some(first) = first.or_else(|| works.iter().find_map(|work| work.dir.as_ref())) else {
-        return;
-    };
-    let synced = taken().filter(|_| !BrokenVariant::CheckpointWithoutSync.is_active());
-    let files: Vec<_> = synced.map(|(_, file, _)| Arc::clone(file)).collect();
-    let syncs = &shared.stats.checkpoint_syncs;
-    syncs.fetch_add(files.len() as u64, Ordering::Relaxed);
-    let synced = match works.iter().any(|work| work.scope == Scope::Commit) {
-        true => disk.commit_files(files),
-        false => disk.sync_files(files),
-    };
-    if let Err(e) = synced.await {
-        fatal(shared, FileError::new("sync files such as", first, e)).await;
-    }
+    sync_files(shared, works).await;
     for work in works {
         let Some((from, to)) = &work.rename else {
             continue;
@@ -119,6 +107,67 @@ pub(crate) async fn sync(shared: &Shared, works: &mut [CheckpointWork]) {
             let gone = ErrorKind::NotFound.into();
             fatal(shared, FileError::new("sync", &dir, gone)).await;
         }
+    }
+}
+
+/// Syncs the open files together with the first indexes, and then the other indexes in steps.
+async fn sync_files(shared: &Shared, works: &[CheckpointWork]) {
+    if BrokenVariant::CheckpointWithoutSync.is_active() {
+        return;
+    }
+    let disk = &shared.env.disk;
+    let mut step = Vec::new();
+    let mut indexes = Vec::new();
+    for work in works {
+        step.extend(
+            work.files
+                .iter()
+                .map(|(path, file, _)| (path, Arc::clone(file))),
+        );
+        indexes.extend(&work.indexes);
+    }
+    for paths in indexes.chunks((shared.options.open_files_max / 8).max(1)) {
+        for &path in paths {
+            // A step that has files does not wait, because its own descriptors may be the missing ones.
+            let opened = match disk.open(path, OpenMode::ReadWrite) {
+                Err(error) if chronik_io::is_too_many_open_files(&error) => {
+                    sync_step(shared, works, std::mem::take(&mut step)).await;
+                    open_patiently(&**disk, path, OpenMode::ReadWrite).await
+                }
+                opened => opened,
+            };
+            match opened {
+                Ok(file) => step.push((path, file)),
+                // Its segment was deleted meanwhile.
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => fatal(shared, FileError::new("open", path, error)).await,
+            }
+        }
+        sync_step(shared, works, std::mem::take(&mut step)).await;
+    }
+    sync_step(shared, works, step).await;
+}
+
+async fn sync_step(
+    shared: &Shared,
+    works: &[CheckpointWork],
+    step: Vec<(&PathBuf, Arc<dyn File>)>,
+) {
+    let Some(first) = step.first().map(|(path, _)| *path) else {
+        return;
+    };
+    let files: Vec<_> = step.into_iter().map(|(_, file)| file).collect();
+    shared
+        .stats
+        .checkpoint_syncs
+        .fetch_add(files.len() as u64, Ordering::Relaxed);
+    let synced = if works.iter().any(|work| work.scope == Scope::Commit) {
+        shared.env.disk.commit_files(files)
+    } else {
+        shared.env.disk.sync_files(files)
+    };
+    if let Err(error) = synced.await {
+        fatal(shared, FileError::new("sync files such as", first, error)).await;
     }
 }
 
@@ -224,7 +273,8 @@ impl PartitionLog {
             with_active,
             with_indexes,
         };
-        is_partial |= self.collect_segment_files(state, extent, &mut files)?;
+        let mut indexes = Vec::new();
+        is_partial |= self.collect_segment_files(state, extent, &mut files, &mut indexes)?;
         // Nothing fails from here on.
         mark_segments_clean(state, extent);
         if with_indexes && !is_partial {
@@ -250,6 +300,7 @@ impl PartitionLog {
             log: Arc::clone(self),
             scope,
             files,
+            indexes,
             dir: take_names.then(|| self.dir.clone()),
             rename,
             snapshot,
@@ -280,15 +331,15 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Adds the dirty segments and indexes to `files`. Returns whether a full disk has left an index unwritten.
+    /// Collects the dirty segments and indexes. Returns whether a full disk has left an index unwritten.
     fn collect_segment_files(
         &self,
         state: &mut State,
         extent: Extent,
         files: &mut Vec<Written>,
+        indexes: &mut Vec<PathBuf>,
     ) -> Result<bool, FileError> {
         let shared = &*self.shared;
-        let disk = &*shared.env.disk;
         let mut is_partial = false;
         let (first, count) = (extent.first, state.segments.len());
         for (at, segment) in (first..).zip(state.segments.range_mut(first..)) {
@@ -304,16 +355,13 @@ impl PartitionLog {
                 ));
             }
             if extent.has_indexes(segment, is_active) {
-                let indexes = [
-                    segment.offsets.dirty_file(disk)?,
-                    segment.times.dirty_file(disk)?,
-                    (segment.aborted.as_ref()).map_or(Ok(None), |index| index.dirty_file(disk))?,
-                ];
-                files.extend(
-                    indexes
-                        .into_iter()
-                        .flatten()
-                        .map(|f| (segment.path.clone(), f, 0)),
+                indexes.extend(segment.offsets.dirty_path());
+                indexes.extend(segment.times.dirty_path());
+                indexes.extend(
+                    segment
+                        .aborted
+                        .as_ref()
+                        .and_then(|index| index.dirty_path()),
                 );
             }
         }

@@ -560,10 +560,12 @@ impl PartitionLog {
         if good < len {
             segment.cut(shared, good, end)?;
         }
-        segment.dirty = true;
+        segment.dirty |= len > believed || len == 0;
         if !is_last {
             unless_out_of_space(segment.finish(shared))?;
         }
+        // A node may have more `quorum-memory` logs than descriptors.
+        segment.close_if_clean(shared);
         state.log_end = end;
         state.checkpoints.since_index_sync += good - believed;
         Ok(good == len)

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use chronik_io::fs::{File, OpenMode, open_patiently};
 use chronik_io::{ExitCode, WaitCause};
 use chronik_types::{Instant, Offset, TopicName};
 
@@ -356,6 +357,7 @@ impl Writer {
 
     /// Writes and syncs the entries, and then applies them.
     async fn commit(&mut self, mut entries: Vec<Entry>) -> Result<(), FileError> {
+        let reserved = self.reserve_descriptors(&entries).await;
         let began = self.shared.env.clock.now();
         let mut frames = Frames::new(&self.position, self.durable_frames, self.frame_max());
         for entry in &mut entries {
@@ -364,6 +366,7 @@ impl Writer {
         }
         self.write(frames, 0).await?;
         self.measure(Way::Journal, Some(began), &entries);
+        drop(reserved);
         self.complete(entries)?;
         let bypassed = self.bypass.take_durable();
         if bypassed.is_empty() {
@@ -374,6 +377,29 @@ impl Writer {
         let began = self.bypass.take_began();
         self.measure(Way::Segments, began, &bypassed);
         self.complete(bypassed)
+    }
+
+    /// Waits for the descriptors that truncations and resets need, and holds them until those are applied. Once their
+    /// records are durable, they cannot be put off.
+    async fn reserve_descriptors(&self, entries: &[Entry]) -> Vec<Arc<dyn File>> {
+        /// Open only during a truncation, beside the segment that it leaves open.
+        const TRANSIENT: usize = 4;
+        let opens_files =
+            |entry: &&Entry| matches!(entry.record, Record::Truncate { .. } | Record::Reset { .. });
+        let wanted = match entries.iter().filter(opens_files).count() {
+            0 => 0,
+            count => TRANSIENT + count.min(self.shared.options.open_files_max / 8),
+        };
+        let mut reserved = Vec::new();
+        for _ in 0..wanted {
+            let opened = open_patiently(
+                &*self.shared.env.disk,
+                &self.position.file.path,
+                OpenMode::Read,
+            );
+            reserved.extend(opened.await);
+        }
+        reserved
     }
 
     /// Reports a finished commit to the chooser.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_io::fs::{File, OpenMode, remove_obsolete};
+use chronik_io::fs::{DESCRIPTOR_RETRY, File, OpenMode, remove_obsolete};
 use chronik_io::sync::Mutex;
 use chronik_types::ByteRate;
 use tokio::sync::watch;
@@ -61,7 +61,12 @@ impl Remover {
         loop {
             let mut backoff = Backoff::new(&self.shared);
             for deletion in self.shared.remover.take_deletions() {
-                report(self.remove(&deletion).await);
+                let mut removed = self.remove(&deletion).await;
+                while removed.as_ref().is_err_and(FileError::lacks_descriptor) {
+                    tokio::time::sleep(DESCRIPTOR_RETRY).await;
+                    removed = self.remove(&deletion).await;
+                }
+                report(removed);
                 backoff.pause(&self.shared).await;
             }
             tokio::select! {

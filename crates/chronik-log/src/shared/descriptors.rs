@@ -48,9 +48,14 @@ impl Descriptors {
         self.open() >= self.max - self.max / 8
     }
 
+    /// Whether no further file may be opened.
+    pub(crate) fn are_used_up(&self) -> bool {
+        self.open() >= self.max
+    }
+
     /// Whether an append may open one more. A refusal counts as a wait until [`Self::end_wait`].
     pub(crate) fn admit(&self, env: &Env) -> bool {
-        let is_admitted = self.open() < self.max;
+        let is_admitted = !self.are_used_up();
         if !is_admitted {
             let mut refusing = self.refusing.lock();
             refusing.get_or_insert_with(|| env.waiting_for(WaitCause::FileDescriptors));

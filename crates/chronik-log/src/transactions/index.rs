@@ -11,10 +11,9 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use chronik_io::fs::{Disk, File, OpenMode, read_up_to};
+use chronik_io::fs::{Disk, OpenMode, read_up_to};
 use chronik_types::{Offset, ProducerId};
 
 use crate::batch::{checksum, checksum_of};
@@ -211,11 +210,8 @@ impl TransactionIndex {
     }
 
     /// The file, if it needs a sync.
-    pub(crate) fn dirty_file(&self, disk: &dyn Disk) -> Result<Option<Arc<dyn File>>, FileError> {
-        match self.is_dirty {
-            true => open_if_there(disk, &self.path, OpenMode::ReadWrite),
-            false => Ok(None),
-        }
+    pub(crate) fn dirty_path(&self) -> Option<PathBuf> {
+        self.is_dirty.then(|| self.path.clone())
     }
 
     /// The caller syncs the file, or ends the process.
