@@ -39,6 +39,7 @@ use crate::index::open_if_there;
 use crate::journal::record::{LogId, Record, RecoveryPoint, State as JournalState};
 use crate::journal::scan::Traced;
 use crate::shared::remover::WaitsForDirectory;
+use crate::shared::remover::move_directory;
 
 const FILE: &str = "log-end";
 const SUFFIX: &str = "-stale";
@@ -222,7 +223,7 @@ impl PartitionLog {
             match kept_as {
                 KeptAs::OldLog => {
                     let to = self.old_dir();
-                    let renamed = disk.rename(&self.dir, &to);
+                    let renamed = move_directory(&**disk, &self.dir, &to);
                     renamed.map_err(|e| FileError::new("rename", &to, e))?;
                 }
                 KeptAs::Stray => keep_as_stray(&self.shared, &self.dir_name)?,
@@ -263,7 +264,7 @@ impl PartitionLog {
         let renamed = {
             let state = self.lock();
             state.check_busy()?;
-            self.shared.env.disk.rename(&self.old_dir(), &self.dir)
+            move_directory(&*self.shared.env.disk, &self.old_dir(), &self.dir)
         };
         if let Err(e) = renamed {
             let error = FileError::new("rename", &self.old_dir(), e);

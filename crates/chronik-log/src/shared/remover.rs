@@ -1,12 +1,17 @@
 //! The remover's part of the shared state: renames what is deleted, and queues it for removal.
 //!
 //! A new log may have the name of a deleted one, and waits until that directory is renamed.
+//!
+//! overlayfs refuses to rename a directory that comes from a container image. Such a directory is deleted in place, or
+//! else moved file by file. Absent: a crash during that move leaves the files in two directories.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_io::Env;
+use chronik_io::fs::Disk;
 use chronik_io::sync::Mutex;
 use tokio::sync::Notify;
 
@@ -63,6 +68,15 @@ impl<L: WaitsForDirectory> RemoverState<L> {
         dir_name: &str,
         suffix: &str,
     ) -> Result<Option<String>, FileError> {
+        self.rename_with(dir_name, suffix, move_directory)
+    }
+
+    fn rename_with(
+        &self,
+        dir_name: &str,
+        suffix: &str,
+        rename: impl FnOnce(&dyn Disk, &Path, &Path) -> io::Result<()>,
+    ) -> Result<Option<String>, FileError> {
         let disk = &*self.env.disk;
         let from = self.layout.partition(dir_name);
         let renamed = loop {
@@ -76,9 +90,9 @@ impl<L: WaitsForDirectory> RemoverState<L> {
                 break renamed;
             }
         };
-        match disk.rename(&from, &self.layout.partition(&renamed)) {
+        match rename(disk, &from, &self.layout.partition(&renamed)) {
             Ok(()) => Ok(Some(renamed)),
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
             Err(e) => Err(FileError::new("rename", &from, e)),
         }
     }
@@ -87,7 +101,7 @@ impl<L: WaitsForDirectory> RemoverState<L> {
     /// that waits for the name may go on.
     pub(crate) fn rename_for_deletion(&self, dir_name: &str) -> Result<(), FileError> {
         let was = dir_name.to_owned();
-        match self.rename_aside(dir_name, "-delete") {
+        match self.rename_with(dir_name, "-delete", |disk, from, to| disk.rename(from, to)) {
             Ok(Some(renamed)) => self.add_deletion(Deletion::Directory {
                 renamed,
                 was: Some(was),
@@ -95,7 +109,15 @@ impl<L: WaitsForDirectory> RemoverState<L> {
             Ok(None) => self.add_gone(vec![was]),
             // The longer name needs a directory block. The journal keeps the deletion until the
             // next start, because this removal is not synced.
-            Err(error) if error.is_out_of_space() => self.remove_directory(dir_name)?,
+            Err(error)
+                if error.is_out_of_space() || error.source.kind() == ErrorKind::CrossesDevices =>
+            {
+                match self.remove_directory(dir_name) {
+                    // The next start, or a new log of this name, removes what is left.
+                    Err(error) if error.lacks_descriptor() => {}
+                    removed => unless_refused(removed)?,
+                }
+            }
             Err(error) => unless_refused(Err(error))?,
         }
         self.directory_renamed(dir_name);
@@ -108,7 +130,7 @@ impl<L: WaitsForDirectory> RemoverState<L> {
         for entry in disk.list(&dir).map_err(failed)? {
             match disk.remove_file(&dir.join(entry.name)) {
                 // The remover has taken a deleted segment meanwhile.
-                Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
+                Err(e) if e.kind() == ErrorKind::NotFound => {}
                 removed => removed.map_err(failed)?,
             }
         }
@@ -174,6 +196,23 @@ impl<L: WaitsForDirectory> RemoverState<L> {
     pub(crate) fn take_gone(&self) -> Vec<String> {
         std::mem::take(&mut *self.gone.lock())
     }
+}
+
+/// Renames a directory of files, also where the filesystem renames only files.
+pub(crate) fn move_directory(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+    match disk.rename(from, to) {
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => {}
+        renamed => return renamed,
+    }
+    disk.create_dir_all(to)?;
+    for entry in disk.list(from)? {
+        match disk.rename(&from.join(&entry.name), &to.join(&entry.name)) {
+            // The remover has taken a deleted segment meanwhile.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            moved => moved?,
+        }
+    }
+    disk.remove_dir(from)
 }
 
 /// How many deletions are about to rename a directory, and the log that waits for its name.
