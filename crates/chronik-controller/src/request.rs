@@ -133,6 +133,12 @@ impl ControllerRequest {
         }
     }
 
+    /// Whether it takes a replica out of an ISR because of that replica's state.
+    #[must_use]
+    pub const fn may_shrink_isr(&self) -> bool {
+        self.order() < 3 && !matches!(self, Self::CreateCluster(_))
+    }
+
     /// Its name, for logs and metrics.
     #[must_use]
     pub const fn name(&self) -> &'static str {

@@ -35,8 +35,10 @@ use crate::coordinator::registry::{PARTITION, RegistryCoordinator, Unserved};
 use crate::peer::{Channel, PeerApiKey};
 
 const PEER: (Channel, PeerApiKey) = (Channel::Console, PeerApiKey::Registry);
-/// How long a request waits for a leader, and between two attempts.
-const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long a request waits for a leader: a broker session and an election, within what clients wait.
+const ELECTION_WAIT: Duration = Duration::from_secs(2);
+const LEADER_WAIT_MIN: Duration = Duration::from_secs(5);
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(25);
 const RETRY: Duration = Duration::from_millis(50);
 /// The longest that an attempt on this node takes; `call_peer` limits the others.
 const ATTEMPT_MAX: Duration = Duration::from_secs(6);
@@ -239,7 +241,9 @@ impl Registry {
 
     async fn send(self: &Arc<Self>, call: &RegistryCall, writes: bool) -> RegistryResponse {
         let clock = &self.node.env.clock;
-        let deadline = clock.now() + LEADER_WAIT_MAX;
+        let deadline = clock.now()
+            + (self.node.config.broker_sessions.timeout + ELECTION_WAIT)
+                .clamp(LEADER_WAIT_MIN, LEADER_WAIT_MAX);
         // A second DELETE of `latest` would remove another version; the other requests are idempotent.
         let may_repeat = call.request.method != "DELETE";
         let mut may_be_written = false;

@@ -298,6 +298,7 @@ impl NodeConfig {
         let idle: i64 = read.parsed("connections.max.idle.ms")?;
         let node_id = NodeId::new(read.parsed("node.id")?);
         let cluster = read.cluster(node_id, !secret.is_empty(), &listeners, &mut advertised)?;
+        let broker_sessions = SessionTiming::read(&read)?;
         Ok(Self {
             data_dir: PathBuf::from(read.text("log.dirs")),
             advertised,
@@ -320,9 +321,12 @@ impl NodeConfig {
             durability: read.parsed("chronik.durability")?,
             num_partitions: read.parsed("num.partitions")?,
             default_replication_factor: read.optional("default.replication.factor")?,
-            broker_sessions: SessionTiming::read(&read)?,
+            broker_sessions,
             quorum_round_trip_max: read.millis("chronik.quorum.round.trip.max.ms")?,
-            registration_timeout: read.millis("initial.broker.registration.timeout.ms")?,
+            // The session of a process that is gone must be able to end first.
+            registration_timeout: read
+                .millis("initial.broker.registration.timeout.ms")?
+                .max(broker_sessions.timeout * 2),
             replica_lag_max: read.millis("replica.lag.time.max.ms")?,
             high_watermark_interval: read
                 .millis("replica.high.watermark.checkpoint.interval.ms")?,

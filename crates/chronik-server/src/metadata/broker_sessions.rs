@@ -243,6 +243,15 @@ impl BrokerSessions {
             .is_some_and(|session| session.is_confirmed)
     }
 
+    /// The longest session of any registered broker.
+    pub(crate) fn longest_timeout(&self, image: &MetadataImage) -> Duration {
+        image
+            .brokers()
+            .map(|broker| self.timeout_of(broker))
+            .max()
+            .unwrap_or(self.timing.timeout)
+    }
+
     /// Whether this controller has had a heartbeat of a broker's registered process, within half a session.
     pub(crate) fn is_confirmed(&self, broker: &BrokerRegistration, now: Instant) -> bool {
         self.lock()

@@ -44,11 +44,11 @@ const BARRIER_RETRY: Duration = Duration::from_millis(20);
 
 /// How long a handover may take.
 const HANDOVER_MAX: Duration = Duration::from_secs(3);
-/// For this long after a handover, this node fences silent brokers instead of handing over again.
-const HANDOVER_INTERVAL: Duration = Duration::from_secs(20);
+/// For this long after a handover, this node fences silent brokers instead of handing over again. With long sessions it
+/// is the time in which every voter can have had the role.
+const HANDOVER_INTERVAL_MIN: Duration = Duration::from_secs(20);
 
-/// The longest delay of a fencing while it is unknown whether other brokers have died too.
-const DEPARTURE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How often the sessions are checked while it is unknown whether other brokers have died too.
 const DEPARTURE_CHECK: Duration = Duration::from_millis(10);
 
 /// A request and its response channel.
@@ -222,10 +222,14 @@ impl Runtime {
             let now = self.clock.now();
             let (departed, may_be_more) = self.departed(&image, &expired, follows_outage);
             if may_be_more
-                && now.since(*waits_since.get_or_insert(now)) < DEPARTURE_WAIT_MAX
+                && now.since(*waits_since.get_or_insert(now))
+                    < self.sessions.longest_timeout(&image) * 2
                 && self.leadership.borrow().is_local
             {
-                tokio::time::sleep(DEPARTURE_CHECK).await;
+                match self.decide_without_isr_changes(term, image).await {
+                    Ok(newer) => image = newer,
+                    Err(ended) => return ended,
+                }
                 continue;
             }
             waits_since = None;
@@ -240,6 +244,29 @@ impl Runtime {
             }
             fenced.into_iter().for_each(Fencing::log_if_committed);
         }
+    }
+
+    /// Serves the other requests while fencings and registrations wait for a silent broker's heartbeat, or for the end of
+    /// its session.
+    async fn decide_without_isr_changes(
+        &mut self,
+        term: u64,
+        image: Arc<MetadataImage>,
+    ) -> Result<Arc<MetadataImage>, TermEnded> {
+        let queued = std::mem::take(&mut self.queued).into_iter();
+        let (mut held, others): (VecDeque<_>, _) =
+            queued.partition(|submission| submission.request.may_shrink_isr());
+        self.queued = others;
+        let decided = if self.queued.is_empty() {
+            tokio::time::sleep(DEPARTURE_CHECK).await;
+            Ok(image)
+        } else {
+            self.controller.set_departed(BTreeSet::new());
+            self.decide(term, &image).await
+        };
+        held.append(&mut self.queued);
+        self.queued = held;
+        decided
     }
 
     async fn propose_barrier(
@@ -289,15 +316,16 @@ impl Runtime {
     /// The voter to hand over to, if a majority of the voters respond to Raft and their heartbeats do not arrive.
     fn successor_if_unreachable(&self, image: &MetadataImage) -> Option<Member> {
         let now = self.clock.now();
+        let mut voters = self.raft.metrics().members;
+        voters.retain(|member| member.voter);
+        let round = self.sessions.timing().timeout * (u32::try_from(voters.len()).unwrap_or(0) + 1);
         if self
             .handed_over_at
-            .is_some_and(|at| now.since(at) < HANDOVER_INTERVAL)
+            .is_some_and(|at| now.since(at) < round.max(HANDOVER_INTERVAL_MIN))
             || BrokenVariant::ControllerTrustsItself.is_active()
         {
             return None;
         }
-        let mut voters = self.raft.metrics().members;
-        voters.retain(|member| member.voter);
         let majority = voters.len() / 2 + 1;
         voters.retain(|voter| {
             voter.member != self.raft.member()

@@ -392,7 +392,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "initial.broker.registration.timeout.ms",
         "60000",
         Kind::Int(1, i32::MAX as i64),
-        "Time a node waits while another process is registered with its node.id before it exits with code 7, in milliseconds; must exceed broker.session.timeout.ms.",
+        "Time a node waits while another process is registered with its node.id before it exits with code 7, in milliseconds; it waits at least twice broker.session.timeout.ms.",
     ),
     plain(
         "replica.lag.time.max.ms",
