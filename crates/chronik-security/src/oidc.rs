@@ -279,7 +279,9 @@ impl Oidc {
         if let Some(rotated) = kept(&tokens, "refresh_token")? {
             *refresh_token = SecretBytes(rotated.into());
         }
-        let claims = self.current_claims(&discovery, &tokens, user_info).await?;
+        let claims = self
+            .current_claims(&discovery, &tokens, principal, user_info)
+            .await?;
         if claims["sub"] != subject {
             return Err(refused("the provider has described another account"));
         }
@@ -288,11 +290,12 @@ impl Oidc {
         Ok(current)
     }
 
-    /// A refreshed ID token may only repeat the claims of the login, so UserInfo has the last word.
+    /// A refreshed ID token may only repeat the claims of the login, so UserInfo decides whether a group was taken away.
     async fn current_claims(
         &self,
         discovery: &Discovery,
         tokens: &Value,
+        before: &Principal,
         at_login: Option<UserInfoParts>,
     ) -> Result<Value, OidcError> {
         let provider = &discovery.provider;
@@ -331,10 +334,17 @@ impl Oidc {
         let Some(mut claims) = claims else {
             return Ok(info);
         };
+        let signed = claims.clone();
         if expected.groups {
             account::remove_groups(&self.config, &mut claims);
         }
-        merge(claims, &info)
+        let mut merged = merge(claims, &info)?;
+        if expected.groups {
+            let confirmed = account::principal(&self.config, &merged)?;
+            account::check_successor(before, &confirmed).map_err(OidcError::Refused)?;
+        }
+        account::add_signed_groups(&self.config, &mut merged, &signed)?;
+        Ok(merged)
     }
 
     /// Entra ID issues current ID tokens, and its UserInfo has no groups.
@@ -398,8 +408,11 @@ impl Oidc {
         }
         match provider.user_info(access_token(tokens)?).await {
             Ok(info) if is_incomplete || info["sub"] == claims["sub"] => {
-                let parts = account::parts(&self.config, &info);
-                Ok((merge(claims, &info)?, Some(parts)))
+                let mut parts = account::parts(&self.config, &info);
+                parts.groups &= account::has_all_groups(&self.config, &info, &claims);
+                let mut merged = merge(claims.clone(), &info)?;
+                account::add_signed_groups(&self.config, &mut merged, &claims)?;
+                Ok((merged, Some(parts)))
             }
             Err(error) if is_incomplete => Err(error.into()),
             // AD FS refuses its own access tokens there.

@@ -1,5 +1,7 @@
 //! Reads a person's account from verified claims, without I/O.
 
+use std::collections::BTreeSet;
+
 use chronik_http::oidc::{excerpt, is_same_issuer};
 use chronik_settings::oidc::OidcConfig;
 use chronik_types::{Groups, Principal};
@@ -81,6 +83,46 @@ pub(super) fn remove_groups(config: &OidcConfig, claims: &mut Value) {
     if let Some((path, all)) = groups_claim(config, claims).zip(claims.as_object_mut()) {
         all.retain(|name, _| name != path && !path.starts_with(&format!("{name}.")));
     }
+}
+
+/// Adds the groups of a signed ID token to claims whose own groups are from UserInfo. A group that only one of the two names
+/// must not escape its DENY.
+pub(super) fn add_signed_groups(
+    config: &OidcConfig,
+    claims: &mut Value,
+    signed: &Value,
+) -> Result<(), TokenError> {
+    let Some(signed_claim) = groups_claim(config, signed) else {
+        return Ok(());
+    };
+    let signed = match groups::read(signed, signed_claim) {
+        Ok(groups) => groups,
+        Err(TokenError::TooManyGroups) => return Err(TokenError::TooManyGroups),
+        // A link or another form names no group.
+        Err(_) => return Ok(()),
+    };
+    let claim = groups_claim(config, claims).unwrap_or(signed_claim);
+    let known = groups::read(claims, claim)?;
+    let all = known.principals().iter().chain(signed.principals());
+    let names: BTreeSet<_> = all
+        .filter_map(|group| group.strip_prefix(Groups::PREFIX))
+        .collect();
+    // The whole path as one name goes before a nested claim.
+    claims[claim] = names.into_iter().collect();
+    Ok(())
+}
+
+/// Whether UserInfo names every group of the ID token, so that a group that it later lacks was taken away.
+pub(super) fn has_all_groups(config: &OidcConfig, info: &Value, signed: &Value) -> bool {
+    let read = |claims| groups::read(claims, groups_claim(config, claims)?).ok();
+    let (known, signed) = (
+        read(info).unwrap_or(Groups::None),
+        read(signed).unwrap_or(Groups::None),
+    );
+    signed
+        .principals()
+        .iter()
+        .all(|group| known.principals().contains(group))
 }
 
 /// A session keeps its name, and may gain groups. The error says what it would lose.
