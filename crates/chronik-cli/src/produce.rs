@@ -174,7 +174,13 @@ fn options(args: &ArgMatches) -> ProducerOptions {
         acks,
         idempotent: acks == Acks::All,
         codec: Codec::ALL.iter().find(named).copied().unwrap_or_default(),
-        batch_bytes: 128 << 10,
+        // Without a response, nothing would show that a batch is too large.
+        batch_bytes: if acks == Acks::None {
+            16 << 10
+        } else {
+            128 << 10
+        },
+        splits_batches: true,
         linger: Duration::from_millis(5),
         delivery_timeout: timeout.copied().expect("clap has a default"),
         missing: IfMissing::Create,

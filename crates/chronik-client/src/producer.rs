@@ -68,6 +68,9 @@ pub struct ProducerOptions {
     pub codec: Codec,
     /// The size from which a batch takes no more records, before compression.
     pub batch_bytes: usize,
+    /// Whether a batch that is too large for its topic is split. Nothing is then sent behind a batch that is larger than
+    /// any that the partition has accepted.
+    pub splits_batches: bool,
     /// How long a batch waits for more records.
     pub linger: Duration,
     /// Batches of one partition under way at once, 1 to 5.
@@ -89,6 +92,7 @@ impl Default for ProducerOptions {
             idempotent: true,
             codec: Codec::None,
             batch_bytes: 64 << 10,
+            splits_batches: false,
             linger: Duration::ZERO,
             in_flight: 5,
             buffer_bytes: 32 << 20,

@@ -60,6 +60,18 @@ pub(crate) fn describe(deletion: &Deletion, cause: Cause, cutoff_ms: i64) -> Str
     };
     let uncounted = counted(*uncounted_partitions, "partition");
     let text = match cause {
+        Cause::TopicDeleted if *records == 0 && *uncounted_partitions > 0 => {
+            return format!(
+                "deleting {topic} deletes its records, which could not be counted in {uncounted}"
+            );
+        }
+        Cause::Untiered | Cause::Age(_) | Cause::Size(_) | Cause::Compaction
+            if *records == 0 && *uncounted_partitions > 0 =>
+        {
+            return format!(
+                "the records in {uncounted} of {topic} could not be counted, and all may be deleted"
+            );
+        }
         Cause::TopicDeleted => format!(
             "deleting {topic} deletes up to {}",
             number_of(*records, "record")

@@ -15,6 +15,7 @@ mod pin;
 mod plan;
 mod records;
 mod registry;
+mod request_limit;
 mod retention;
 mod schema_ids;
 mod security;

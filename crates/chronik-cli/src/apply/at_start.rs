@@ -2,13 +2,16 @@
 //!
 //! A node cannot prompt an operator, so it refuses the whole plan if any change needs a confirmation.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use chronik_apply::{Caller, Cluster, DevelopmentNode, Error, PasswordCheck, Purpose, Spec};
+use chronik_apply::{
+    Caller, Cluster, DevelopmentNode, Error, PasswordCheck, PasswordSource, Purpose, Spec,
+};
 use chronik_client::{Client, ClientOptions, ScramMechanism, Secret, address_of, node_transport};
 use chronik_controller::MetadataImage;
 use chronik_controller::applied_files::{AppliedFiles, Items};
@@ -83,6 +86,26 @@ fn read(path: &PathBuf, development: Option<DevelopmentNode>) -> Result<Spec, Fa
         missing if missing.is_empty() => Ok(spec),
         missing => Err(explain(Error::Refused(missing))),
     }
+}
+
+/// Whether the files or one of their passwords come from a pipe. Opening it again would wait for a writer for ever.
+fn has_pipe(path: &PathBuf) -> bool {
+    let is_pipe = |path: &PathBuf| {
+        path.metadata()
+            .is_ok_and(|found| !found.is_file() && !found.is_dir())
+    };
+    let has_pipe = Cell::new(is_pipe(path));
+    if !has_pipe.get()
+        && let Ok(mut spec) = files::read([path])
+    {
+        spec.load_passwords(|_, source| {
+            has_pipe.update(|found| {
+                found || matches!(source, Some(PasswordSource::File(file)) if is_pipe(file))
+            });
+            Ok(None)
+        });
+    }
+    has_pipe.get()
 }
 
 impl StartupFiles {
@@ -171,9 +194,12 @@ impl StartupFiles {
             loop {
                 tokio::time::sleep((spent * 20).clamp(RECHECK_PAUSE_MIN, PATIENCE)).await;
                 let began = Instant::now();
-                // A pipe can be read only once.
-                if (self.path.is_file() || self.path.is_dir())
-                    && let Ok(spec) = read(&self.path, self.development)
+                let spec = if has_pipe(&self.path) {
+                    self.spec.clone().ok()
+                } else {
+                    read(&self.path, self.development).ok()
+                };
+                if let Some(spec) = spec
                     && self
                         .attempt(&node, &spec, Mode::Compare)
                         .await

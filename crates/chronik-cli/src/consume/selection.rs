@@ -43,8 +43,8 @@ pub(super) fn options() -> [Arg; 8] {
             "Print only records with this text in their key, value or headers, in any case",
         )
         .allow_hyphen_values(true),
-        flag("decode", "Print keys and values that have a schema id as JSON, and filter on that; this is the default on a terminal, and if --registry-url, its variable or a profile names a registry"),
-        flag("no-decode", "Print the bytes, even on a terminal or if a registry is named").conflicts_with("decode"),
+        flag("decode", "Print keys and values that have a schema id as JSON; this is the default on a terminal, with --csv, and if --registry-url, its variable or a profile names a registry"),
+        flag("no-decode", "Print, filter and search the bytes, even on a terminal or if a registry is named").conflicts_with("decode"),
         encoding(
             "key-format",
             "Decode keys for filters and output, except for --json; auto detects integers and UUIDs [default: auto for filters and --csv, otherwise the bytes]",
@@ -73,9 +73,8 @@ pub(super) struct Selection {
     value: Option<Encoding>,
     decoder: Option<Arc<LazyDecoder>>,
     has_read: bool,
-    /// Whether a record with a schema id has yet to get the note on `--decode`. Only a filter gets it, which
-    /// would find no field in such a record.
-    may_suggest_decoding: bool,
+    /// Whether the output shows what the schemas make of the records. The selection always uses that.
+    prints_decoded: bool,
     /// The reasons that have been reported for keys and values that were not decoded.
     reasons: BTreeSet<String>,
 }
@@ -90,7 +89,7 @@ impl Selection {
             value: args.get_one("value-format").copied(),
             decoder: None,
             has_read: false,
-            may_suggest_decoding: args.contains_id("filter") && !args.get_flag("no-decode"),
+            prints_decoded: false,
             reasons: BTreeSet::new(),
         }
     }
@@ -105,14 +104,17 @@ impl Selection {
         } else {
             None
         };
-        if connected.is_some() || (stdout().is_terminal() && !args.get_flag("no-decode")) {
+        let may_decode = !args.get_flag("no-decode");
+        self.prints_decoded =
+            connected.is_some() || (may_decode && (stdout().is_terminal() || args.get_flag("csv")));
+        let selects = args.contains_id("filter") || args.contains_id("search");
+        if self.prints_decoded || (may_decode && selects) {
             self.decoder = Some(Arc::new(LazyDecoder {
                 target,
                 connected: OnceCell::new_with(connected),
                 failure_note: Once::new(),
             }));
         }
-        self.may_suggest_decoding &= !self.has_decoder();
         Ok(())
     }
 
@@ -136,15 +138,12 @@ impl Selection {
     }
 
     pub(super) fn matches(&mut self, record: &FetchedRecord, decodings: &Decodings) -> bool {
-        let record = self.view(record, decodings);
+        let record = Record {
+            decodings: Some(decodings),
+            ..view(record, self.encodings())
+        };
         self.has_read = true;
         self.report_undecoded(&record);
-        if self.may_suggest_decoding && Decoder::has_schema_id(&record) {
-            self.may_suggest_decoding = false;
-            note(
-                "note: this record appears to have a schema id; --decode prints such records as JSON",
-            );
-        }
         self.filter.matches(&record) && self.search.matches(&record)
     }
 
@@ -179,13 +178,14 @@ impl Selection {
         }
     }
 
+    /// The record as it is printed.
     pub(super) fn view<'a>(
         &self,
         record: &'a FetchedRecord,
         decodings: &'a Decodings,
     ) -> Record<'a> {
         Record {
-            decodings: Some(decodings),
+            decodings: self.prints_decoded.then_some(decodings),
             ..view(record, self.encodings())
         }
     }
@@ -244,7 +244,7 @@ impl LazyDecoder {
             Some(Err(failure)) if Decoder::has_schema_id(record) => {
                 self.failure_note.call_once(|| {
                     note(&format!(
-                        "note: records that appear to have a schema id are printed as bytes: {}",
+                        "note: records that appear to have a schema id are printed, filtered and searched as bytes: {}",
                         printable(&failure.message)
                     ));
                 })

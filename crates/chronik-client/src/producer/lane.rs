@@ -21,13 +21,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_protocol::generated::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::generated::{ProduceRequest, ProduceResponse};
-use chronik_protocol::{ApiKey, BatchBuilder, BatchError, ProducerStamp};
+use chronik_protocol::{ApiKey, BatchBuilder, BatchError, BatchIter, ProducerStamp};
 use chronik_types::{
     ErrorCode, Instant, Offset, PartitionId, Sequence, Timestamp, TransactionVersion,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-use super::{Acks, Core, Delivered, Queued, SendError};
+use super::{Acks, Core, Delivered, ProducerRecord, Queued, SendError};
 use crate::client::ProducerIdentity;
 use crate::{ClientError, Connection};
 
@@ -52,7 +52,9 @@ struct Flight {
 /// Who wants to know about one record.
 struct Waiting {
     done: oneshot::Sender<Result<Delivered, SendError>>,
-    _permit: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
+    /// Kept only if its batch may be split.
+    record: Option<ProducerRecord>,
 }
 
 pub(super) struct Lane {
@@ -60,8 +62,12 @@ pub(super) struct Lane {
     topic: String,
     partition: PartitionId,
     records: mpsc::UnboundedReceiver<Queued>,
-    /// The record that did not fit into the last batch.
-    held: Option<Queued>,
+    /// The records that did not fit into the last batch.
+    held: VecDeque<Queued>,
+    /// The size from which a batch takes no more records. It is halved when the topic refuses a batch as too large.
+    batch_bytes: usize,
+    /// The largest batch that the partition has accepted from the current producer id.
+    accepted_bytes: usize,
     window: VecDeque<Flight>,
     /// The connection that the newest batch in the window was sent on, if it was sent.
     connection: Option<Connection>,
@@ -81,7 +87,9 @@ impl Lane {
             topic: topic.to_owned(),
             partition,
             records,
-            held: None,
+            held: VecDeque::new(),
+            batch_bytes: core.options.batch_bytes,
+            accepted_bytes: 0,
             window: VecDeque::new(),
             connection: None,
             identity: core.identity,
@@ -94,8 +102,8 @@ impl Lane {
     /// Runs until the producer is gone and everything has its result.
     pub(super) async fn run(mut self) {
         let mut open = true;
-        while open || !self.window.is_empty() {
-            let room = open && self.window.len() < self.core.options.in_flight;
+        while open || !self.window.is_empty() || !self.held.is_empty() {
+            let room = (open || !self.held.is_empty()) && self.has_room();
             let front = self.window.front_mut();
             tokio::select! {
                 biased;
@@ -109,11 +117,30 @@ impl Lane {
         }
     }
 
+    /// A batch behind one that is split would be written before its records.
+    fn has_room(&self) -> bool {
+        let options = &self.core.options;
+        let may_be_split =
+            |flight: &Flight| options.splits_batches && flight.batch.len() > self.accepted_bytes;
+        self.window.len() < options.in_flight && !self.window.back().is_some_and(may_be_split)
+    }
+
     /// Makes a batch that begins with this record, and sends it.
     async fn ship(&mut self, first: Queued) {
         let mut builder = BatchBuilder::new(self.core.options.codec);
         let mut waiting = Vec::new();
+        let mut earlier = std::mem::take(&mut self.held);
         self.add(&mut builder, &mut waiting, first);
+        while !self.is_full(&builder)
+            && let Some(record) = earlier.pop_front()
+        {
+            self.add(&mut builder, &mut waiting, record);
+        }
+        // A record that did not fit goes first.
+        if let Some(record) = self.held.pop_front() {
+            earlier.push_front(record);
+        }
+        self.held = earlier;
         let linger = self.core.options.linger;
         if linger.is_zero() {
             while !self.is_full(&builder) {
@@ -153,15 +180,15 @@ impl Lane {
     }
 
     fn is_full(&self, builder: &BatchBuilder) -> bool {
-        self.held.is_some() || builder.size() >= self.core.options.batch_bytes
+        !self.held.is_empty() || builder.size() >= self.batch_bytes
     }
 
     /// Adds the record, or holds it for the next batch.
     fn add(&mut self, builder: &mut BatchBuilder, waiting: &mut Vec<Waiting>, queued: Queued) {
         let record = &queued.record;
-        let large = builder.size() + record.cost() > self.core.options.batch_bytes;
+        let large = builder.size() + record.cost() > self.batch_bytes;
         if builder.count() > 0 && large {
-            self.held = Some(queued);
+            self.held.push_back(queued);
             return;
         }
         let pushed = builder.push(
@@ -170,10 +197,10 @@ impl Lane {
             record.value.as_deref(),
             &record.headers,
         );
-        let Queued { done, permit, .. } = queued;
         let one = Waiting {
-            done,
-            _permit: permit,
+            done: queued.done,
+            permit: queued.permit,
+            record: self.core.options.splits_batches.then_some(queued.record),
         };
         match pushed {
             Ok(()) => waiting.push(one),
@@ -281,9 +308,11 @@ impl Lane {
             Ok(delivered) => {
                 self.backoff = self.core.client.backoff().min;
                 if let Some(flight) = self.window.pop_front() {
+                    self.accepted_bytes = self.accepted_bytes.max(flight.batch.len());
                     flight.deliver(delivered);
                 }
             }
+            Err(error) if self.can_split(&error) => self.split(),
             Err(error) => {
                 let now = self.core.client.clock().now();
                 let timeout = self.core.options.delivery_timeout;
@@ -304,6 +333,44 @@ impl Lane {
         }
     }
 
+    fn can_split(&self, error: &ClientError) -> bool {
+        let is_too_large = matches!(
+            error.code(),
+            Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
+        );
+        let is_alone = self.window.len() == 1 && self.window[0].waiting.len() > 1;
+        self.core.options.splits_batches && is_too_large && is_alone
+    }
+
+    /// Queues the records of the only batch in flight again, for batches of half its size.
+    fn split(&mut self) {
+        let Some(flight) = self.window.pop_front() else {
+            return;
+        };
+        if let Some(Ok((_, header))) = BatchIter::new(&flight.batch)
+            .next()
+            .filter(|_| self.core.options.idempotent)
+        {
+            self.sequence = Sequence::new(header.base_sequence);
+        }
+        let mut bytes = 0;
+        for Waiting {
+            done,
+            permit,
+            record,
+        } in flight.waiting.into_iter().rev()
+        {
+            let record = record.expect("a lane that splits batches keeps their records");
+            bytes += record.cost();
+            self.held.push_front(Queued {
+                record,
+                done,
+                permit,
+            });
+        }
+        self.batch_bytes = self.batch_bytes.min(bytes) / 2;
+    }
+
     /// The batch at the front has failed for good.
     fn refuse(&mut self, cause: ClientError) {
         if let Some(front) = self.window.pop_front() {
@@ -315,6 +382,7 @@ impl Lane {
                 self.fail(flight.waiting, &ClientError::EarlierFailed, true);
             }
             self.identity = None;
+            self.accepted_bytes = 0;
             self.sequence = Sequence::new(0);
         }
     }
@@ -404,11 +472,11 @@ fn judge(
 
 /// The next record: the one held back, or the next of the queue.
 async fn next(
-    held: &mut Option<Queued>,
+    held: &mut VecDeque<Queued>,
     records: &mut mpsc::UnboundedReceiver<Queued>,
 ) -> Option<Queued> {
-    if held.is_some() {
-        return held.take();
+    if !held.is_empty() {
+        return held.pop_front();
     }
     records.recv().await
 }

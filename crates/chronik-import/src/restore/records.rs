@@ -15,6 +15,7 @@ use chronik_remote::{ArchiveError, Cause, Damage, Manifest, PartitionKey, Piece,
 use chronik_types::Offset;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use super::request_limit::RequestLimit;
 use super::{PlannedTopic, Restore, damage, explained};
 use crate::error::Error;
 use crate::observer::CopyProgress;
@@ -30,8 +31,6 @@ const REQUEST_BYTES_MIN: usize = 512 << 10;
 const REQUEST_BYTES_PER_READ: usize = 64 << 10;
 /// With a slow store, pieces are sent after this time, so that the restore makes progress and its connection stays open.
 const JOIN_TIME_MAX: Duration = Duration::from_millis(500);
-/// Requests that the target has refused are not halved below this size.
-const HALVED_BYTES_MIN: usize = 32 << 10;
 /// Of one partition: a quarter as many as it has reads, and at least these.
 const REQUESTS_IN_FLIGHT_MIN: usize = 3;
 /// The reads of the store that the partitions share, and the most of one. Each holds up to about 1 MiB.
@@ -55,9 +54,7 @@ pub(super) struct Job<'a> {
     damage_end: Cell<Option<Offset>>,
     /// Where the target's log is known to end.
     end: Cell<i64>,
-    /// A node closes the connection on a request that is too large. This limit is halved whenever the target closes
-    /// the connection before an attempt has stored anything.
-    request_bytes_max: Cell<usize>,
+    request_limit: Cell<RequestLimit>,
 }
 
 impl Job<'_> {
@@ -113,7 +110,7 @@ pub(super) fn jobs<'a>(topics: &Topics<'a>) -> Vec<Job<'a>> {
                 partition_key,
                 manifest: &point.manifest,
                 end: Cell::new(0),
-                request_bytes_max: Cell::new(usize::MAX),
+                request_limit: Cell::new(RequestLimit::NONE),
             })
     };
     topics.iter().flat_map(of_topic).collect()
@@ -148,7 +145,7 @@ struct Pipeline<'a> {
 impl Pipeline<'_> {
     /// Sends the batches in as many requests as the job's limit needs. `end` is the offset after them.
     async fn send(&mut self, mut batches: Bytes, end: i64) -> Result<(), Fault> {
-        while let Some(first) = split_to_limit(&mut batches, self.job.request_bytes_max.get()) {
+        while let Some(first) = split_to_limit(&mut batches, self.job.request_limit.get().bytes()) {
             let end = end_of(&first).get();
             self.send_request(first, end).await?;
         }
@@ -184,8 +181,11 @@ impl Pipeline<'_> {
             && let Some((bytes, response)) = self.sent.pop_front()
         {
             for imported in response.await {
-                let imported = imported.inspect_err(|_| self.halve_if_too_large(bytes))?;
+                let imported = imported.inspect_err(|_| self.note_failure(bytes))?;
                 self.job.end.set(imported.end);
+                self.job
+                    .request_limit
+                    .update(|limit| limit.after_success(bytes));
             }
             self.bytes.set(self.bytes.get() + bytes as u64);
         }
@@ -193,12 +193,17 @@ impl Pipeline<'_> {
     }
 
     /// Any request in flight may be the one that has closed the connection.
-    fn halve_if_too_large(&self, failed_bytes: usize) {
-        if self.connection.is_closed() && Some(self.job.end.get()) == self.first_end {
-            let in_flight = self.sent.iter().map(|(bytes, _)| *bytes);
-            let half = in_flight.fold(failed_bytes, usize::max) / 2;
-            let limit = &self.job.request_bytes_max;
-            limit.set(limit.get().min(half).max(HALVED_BYTES_MIN));
+    fn note_failure(&self, failed_bytes: usize) {
+        if self.connection.is_closed() {
+            let largest = self
+                .sent
+                .iter()
+                .map(|(bytes, _)| *bytes)
+                .fold(failed_bytes, usize::max);
+            let has_stored_any = Some(self.job.end.get()) != self.first_end;
+            self.job
+                .request_limit
+                .update(|limit| limit.after_close(largest, has_stored_any));
         }
     }
 }

@@ -173,11 +173,17 @@ async fn stop(
 /// One command for all files, because a start meets them one at a time. `None` unless a node has run on the directory,
 /// since a mistyped path must not change its owner.
 fn ownership_advice(config: &NodeConfig) -> Option<String> {
-    let dir = config
-        .data_dir
-        .canonicalize()
-        .ok()
-        .filter(|dir| dir.join("meta.properties").try_exists().unwrap_or(true))?;
+    let dir = config.data_dir.canonicalize().ok()?;
+    // Kafka has a `meta.properties` too. Only root can tell whose a closed directory is.
+    let guard = match dir.join("journal").symlink_metadata() {
+        Ok(_) if dir.join("meta.properties").exists() => String::new(),
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+            let [journal, identity] =
+                ["journal", "meta.properties"].map(|name| shell_word(dir.join(name).display()));
+            format!("ls -d {journal} {identity} && ")
+        }
+        Ok(_) | Err(_) => return None,
+    };
     let journal = dir
         .join("journal")
         .read_link()
@@ -194,6 +200,6 @@ fn ownership_advice(config: &NodeConfig) -> Option<String> {
         dirs.join(" "),
     );
     Some(format!(
-        ". If this is the right directory and another user has run this node, run as root: `chown -R {user}:{group} {dirs} && chmod -R u+rwX {dirs}`"
+        ". If this is the right directory and another user has run this node, run as root: `{guard}chown -R {user}:{group} {dirs} && chmod -R u+rwX {dirs}`"
     ))
 }
