@@ -98,7 +98,13 @@ pub struct Caller {
 pub(crate) fn is_operational(name: &str) -> bool {
     name.contains(".replication.throttled.")
         || topic_import::NAMES.contains(&name)
-        || [table::RESUME, tiering::STORE, registry_topic::OWNED].contains(&name)
+        || [
+            table::ERASURES,
+            table::RESUME,
+            tiering::STORE,
+            registry_topic::OWNED,
+        ]
+        .contains(&name)
 }
 
 /// Whole days and hours with their unit.

@@ -31,6 +31,8 @@ const PREFIX: &str = "chronik.applied.";
 /// Followed by the id of a node that has recorded all its items.
 const NODE: &str = "node.";
 const RESTORED: &str = "restored";
+/// Its value is the salt of a restored cluster, which continues the histories of its backup.
+const SALT: &str = "salt";
 const VALUES_MAX: usize = 16;
 const ITEMS_MAX: usize = 500_000;
 const TEXT_BYTES_MAX: usize = 64;
@@ -97,7 +99,7 @@ pub enum Author {
     Node(NodeId),
     /// `chronik apply`.
     Command,
-    /// A finished restore. It sends no items, and ends the wait of brokers with `chronik.apply`.
+    /// A finished restore. It sends the [`AppliedFiles::rounds`] of its backup, and ends the wait of brokers with `chronik.apply`.
     Restore,
 }
 
@@ -138,10 +140,35 @@ impl<'a> AppliedFiles<'a> {
     /// For the digests of passwords.
     #[must_use]
     pub fn salt(self) -> String {
-        self.0
-            .cluster_id()
-            .map(|id| id.to_string())
+        let restored = History::parse(self.get(SALT))
+            .values
+            .first()
+            .map(|salt| (*salt).to_owned());
+        restored
+            .or_else(|| Some(self.0.cluster_id()?.to_string()))
             .unwrap_or_default()
+    }
+
+    /// The items that give another cluster these histories if it records them in this order. Each has the salt. What the
+    /// nodes last had is left out, because they are gone.
+    #[must_use]
+    pub fn rounds(self) -> Vec<Items> {
+        let mut rounds = Vec::<Items>::new();
+        for (key, stored) in self.below("").into_iter().filter(|(key, _)| *key != SALT) {
+            for (age, value) in History::parse(Some(stored)).values.into_iter().enumerate() {
+                if age == rounds.len() {
+                    rounds.push([(SALT.to_owned(), self.salt())].into());
+                }
+                rounds[age].insert(key.to_owned(), value.to_owned());
+            }
+        }
+        rounds.reverse();
+        rounds
+    }
+
+    /// Whether the items are a backup's, and this cluster's nodes have recorded files with a salt of their own.
+    fn has_other_salt(self, items: &Items) -> bool {
+        self.exist() && items.get(SALT).is_some_and(|salt| *salt != self.salt())
     }
 
     /// Whether an older release or the cluster of a backup may have applied this node's files.
@@ -191,6 +218,9 @@ impl<'a> AppliedFiles<'a> {
             )
         };
         let mut ops = Vec::from_iter(self.with_absent(items).into_iter().map(append));
+        if self.has_other_salt(items) {
+            ops.clear();
+        }
         ops.extend(mark.map(|key| {
             (
                 format!("{PREFIX}{key}"),

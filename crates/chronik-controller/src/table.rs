@@ -19,6 +19,8 @@ pub const MODE: &str = "chronik.table";
 pub const OFF: &str = "off";
 /// Each record is a row.
 pub const APPEND: &str = "append";
+/// Holds [`Erasures`]. It is state, which a restore brings back, also under another name.
+pub const ERASURES: &str = "chronik.table.erasures";
 /// See [`TableSettings::history`].
 pub const HISTORY: &str = "chronik.table.history.ms";
 /// See [`TableSettings::interval`].
@@ -28,7 +30,7 @@ pub const RESUME: &str = "chronik.table.resume";
 /// See [`TableSettings::retention`].
 pub const RETENTION: &str = "chronik.table.retention.ms";
 /// All of them.
-pub const NAMES: [&str; 5] = [MODE, HISTORY, INTERVAL, RESUME, RETENTION];
+pub const NAMES: [&str; 6] = [MODE, ERASURES, HISTORY, INTERVAL, RESUME, RETENTION];
 
 /// The message of the denial for a client that lacks only this permission.
 pub const NEEDS_READ: &str = "Starting a table needs the Read permission on the topic.";
@@ -62,6 +64,61 @@ pub struct TableSettings {
     pub allows_format_2: bool,
     /// Whether a restore or a migration has copied records into the topic.
     pub is_imported: bool,
+    /// From [`ERASURES`].
+    pub erasures: Erasures,
+}
+
+impl TableSettings {
+    /// Whether a writer with the `earlier` settings can go on. It has made any further erasures itself.
+    #[must_use]
+    pub fn continues(&self, earlier: &Self) -> bool {
+        let has_all_names = earlier
+            .erasures
+            .0
+            .keys()
+            .all(|name| self.erasures.0.contains_key(name));
+        let erasures = earlier.erasures.clone();
+        has_all_names
+            && *earlier
+                == Self {
+                    erasures,
+                    ..self.clone()
+                }
+    }
+}
+
+/// The names under which rows of a topic were erased, each with the id of the last such erasure if that is known. A new
+/// table reads the lists of all these names, and does not begin without those of the ids.
+///
+/// ```text
+/// NAME[:ID],...
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Erasures(pub BTreeMap<String, Option<String>>);
+
+impl Erasures {
+    /// Leaves out what is no topic name, because each names a folder in the store.
+    #[must_use]
+    pub fn parse(value: &str) -> Self {
+        let entries = value.split(',').filter_map(|entry| {
+            let (name, id) = entry.trim().split_once(':').unzip();
+            let name = name.unwrap_or_else(|| entry.trim());
+            TopicName::new(name)
+                .ok()
+                .map(|_| (name.to_owned(), id.map(str::to_owned)))
+        });
+        Self(entries.collect())
+    }
+
+    /// The configuration's value.
+    #[must_use]
+    pub fn encode(&self) -> String {
+        let entry = |(name, id): (&String, &Option<String>)| {
+            id.as_ref()
+                .map_or_else(|| name.clone(), |id| format!("{name}:{id}"))
+        };
+        Vec::from_iter(self.0.iter().map(entry)).join(",")
+    }
 }
 
 /// Lets a topic continue the table of a former topic of its name, once.
@@ -121,6 +178,10 @@ impl MetadataImage {
             topic_id: topic.id,
             allows_format_2: self.has_level(ChronikVersion::Safeguards),
             is_imported: self.imported(&topic.name).is_some(),
+            erasures: configs
+                .get(ERASURES)
+                .map(|value| Erasures::parse(value))
+                .unwrap_or_default(),
             interval: millis(INTERVAL, DEFAULT_INTERVAL)?,
             history: millis(HISTORY, DEFAULT_HISTORY)?,
             retention: millis(RETENTION, DEFAULT_RETENTION),

@@ -98,6 +98,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
         "Whether a key or value whose schema id is validated must also conform to that schema. Listed only where it is set."),
     row(table::MODE, CanDelete, Text, table::OFF, OneOf("off|append"), "",
         "With append, each committed record becomes a row of an Iceberg table in the nodes' chronik.table.url. Turning it on also needs the Read permission. Listed only where it is set."),
+    row(table::ERASURES, Keeps, Text, "", Any, "",
+        "The last erasure of the topic's rows; chronik table erase sets it. A new table waits until its store lists the erased rows, or until this is unset. Listed only where it is set."),
     row(table::HISTORY, Keeps, Long, table::DEFAULT_HISTORY, at_least(1_000.0), "",
         "Time for which a table keeps a superseded snapshot and its files, in milliseconds; a query must end within it. Listed only where it is set."),
     row(table::INTERVAL, Keeps, Long, table::DEFAULT_INTERVAL, between(100.0, 86_400_000.0), "",
@@ -240,7 +242,8 @@ impl TopicConfig {
     pub fn is_optional_feature(&self) -> bool {
         self.name == crate::backup::ENABLED
             || schemas::NAMES.contains(&self.name)
-            || (table::NAMES.contains(&self.name) && self.name != table::RESUME)
+            || (table::NAMES.contains(&self.name)
+                && ![table::ERASURES, table::RESUME].contains(&self.name))
     }
 
     /// Whether it does something here.

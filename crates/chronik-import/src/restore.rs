@@ -9,6 +9,7 @@
 mod checks;
 mod damage;
 mod dynamic_settings;
+mod erasures;
 mod list;
 mod offsets;
 mod pin;
@@ -267,6 +268,7 @@ impl<'a> Restore<'a> {
         let has_schemas = plan.iter().any(|topic| topic.is_registry_topic())
             || !self.has_other_schemas()
             || self.schemas_at_target().await?.is_some();
+        let later = self.later_topics().await?;
         for planned in absent {
             let had = planned.original.replication_factor;
             let replicas = options
@@ -285,6 +287,9 @@ impl<'a> Restore<'a> {
                     .await?
             {
                 settings.keep_table(&entries);
+            }
+            if let Some(erasures) = self.erasures_of(planned, &later).await? {
+                settings.keep_erasures(&entries, erasures);
             }
             planned.disarm(&mut settings.configs);
             settings.configs.extend(options.configs.clone());

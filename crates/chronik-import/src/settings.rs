@@ -220,7 +220,7 @@ impl Translated {
     pub(crate) fn keep_table(&mut self, entries: &[ConfigEntry]) {
         for name in table::NAMES
             .into_iter()
-            .filter(|name| *name != table::RESUME)
+            .filter(|name| ![table::ERASURES, table::RESUME].contains(name))
         {
             if let Some(value) = value_of(entries, name) {
                 self.remarks
@@ -228,6 +228,15 @@ impl Translated {
                 self.configs.insert(name.to_owned(), value.to_owned());
             }
         }
+    }
+
+    /// Adds the note of the topic's erased rows, in place of the one in its settings.
+    pub(crate) fn keep_erasures(&mut self, entries: &[ConfigEntry], erasures: String) {
+        if let Some(value) = value_of(entries, table::ERASURES) {
+            self.remarks
+                .retain(|remark| *remark != left_out(table::ERASURES, value));
+        }
+        self.configs.insert(table::ERASURES.to_owned(), erasures);
     }
 
     fn add(

@@ -28,7 +28,7 @@ const FINISHED_MAX: usize = 32;
 /// One request, and how far it is.
 #[derive(Clone)]
 pub(crate) struct Erasure {
-    id: Uuid,
+    pub(crate) id: Uuid,
     /// It begins once the table has the records of this time.
     pub(crate) submitted: Instant,
     pub(crate) keys: Arc<Keys>,

@@ -34,6 +34,8 @@ pub(crate) enum Error {
     Registry(RegistryError),
     /// The table has typed columns, which new rows would lack.
     NoRegistry,
+    /// This folder of the store lacks the list of the topic's last erasure.
+    ErasuresMissing(String),
     /// No record has come for this long.
     Silent(Duration),
     /// The files of other tables hold the memory for a rewrite.
@@ -79,6 +81,11 @@ impl fmt::Display for Error {
             Self::Registry(error) => write!(f, "cannot look up a schema: {error}"),
             Self::NoRegistry => f.write_str(
                 "it has typed columns, and its writer has no schema registry; give every node the same one, or rebuild the table",
+            ),
+            Self::ErasuresMissing(folder) => write!(
+                f,
+                "rows of the topic were erased, and this store does not list them; copy the folder {folder} from the former \
+                 store, or unset chronik.table.erasures on the topic and repeat the erasures"
             ),
             Self::Silent(time) => write!(f, "the topic's leaders have sent no record for {time:?}"),
             Self::NoMemory => f.write_str("the uploads of other tables hold the writer's memory"),

@@ -68,7 +68,9 @@ impl Writer {
             loop {
                 let assigned = assignments.borrow_and_update().clone();
                 running.retain(|topic, (settings, task)| {
-                    let stays = assigned.get(topic) == Some(settings);
+                    let stays = assigned
+                        .get(topic)
+                        .is_some_and(|new| new.continues(settings));
                     if !stays {
                         task.abort();
                         shared.tables.lock().remove(topic);

@@ -35,13 +35,13 @@ impl Client {
         self.send_applied(request, items).await.map(drop)
     }
 
-    /// Releases the nodes whose files wait for a restore.
-    pub async fn record_restore(&self) -> Result<(), ClientError> {
+    /// Records items that a backup's cluster had applied, and releases the nodes whose files wait for a restore.
+    pub async fn record_restore(&self, items: Items) -> Result<(), ClientError> {
         let request = Request {
             is_restore: true,
             ..Request::default()
         };
-        self.send_applied(request, Items::new()).await.map(drop)
+        self.send_applied(request, items).await.map(drop)
     }
 
     fn send_applied(

@@ -8,6 +8,7 @@ use std::time::Duration;
 use chronik_client::health::ShorterWindow;
 use chronik_client::{ClientError, ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 
+use chronik_controller::applied_files::{AppliedFiles, Items};
 use chronik_controller::broker_config::broker_config;
 use chronik_controller::topic_config::Hazard;
 use chronik_controller::{ConfigResource, MetadataImage};
@@ -182,9 +183,19 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Nodes whose `chronik.apply` waits for the restore then take their files as applied.
+    /// Restores what the files of `chronik.apply` had declared, so that an older file revives no password or topic. Nodes
+    /// whose files wait for the restore then take them as applied.
     pub(super) async fn release_files(&self) {
-        match self.target.client.record_restore().await {
+        let image = MetadataImage::decode(&self.backup.catalog.image).unwrap_or_default();
+        let mut rounds = AppliedFiles(&image).rounds();
+        rounds.resize_with(rounds.len().max(1), Items::new);
+        let record = async {
+            for items in rounds {
+                self.target.client.record_restore(items).await?;
+            }
+            Ok(())
+        };
+        match record.await {
             Ok(()) | Err(ClientError::Version { .. }) => {}
             Err(error) => self.observer.warning(&format!(
                 "nodes with chronik.apply still wait for this restore; run it again: {error}"

@@ -1,13 +1,16 @@
 //! EraseTableRows: v0, Chronik's own. Has a table's writer remove the rows of some keys.
 //!
 //! Behaviour: it needs Delete on the topic, and returns at once. The client repeats it with the same id until it is done,
-//! also at a new writer. NOT_LEADER_OR_FOLLOWER: this node does not write the table.
+//! also at a new writer. A response with erased rows follows their note in `chronik.table.erasures`.
+//! NOT_LEADER_OR_FOLLOWER: this node does not write the table.
 
 use std::ops::RangeInclusive;
 
-use chronik_controller::ApiError;
 use chronik_controller::acl::{AclOperation, Resource};
-use chronik_controller::table::{ERASED_BYTES_MAX, ERASED_KEYS_MAX};
+use chronik_controller::table::{ERASED_BYTES_MAX, ERASED_KEYS_MAX, ERASURES, Erasures};
+use chronik_controller::{
+    AlterConfigOp, ApiError, ConfigAlteration, ConfigResource, IncrementalAlterConfigs,
+};
 use chronik_protocol::generated::{
     EraseTableRowsRequest as Request, EraseTableRowsResponse as Response,
 };
@@ -15,6 +18,8 @@ use chronik_types::words::counted;
 use chronik_types::{ChronikVersion, ErrorCode};
 
 use super::{Access, Context, Handled, Handler, message};
+
+const TIMEOUT_MS: i32 = 10_000;
 
 pub(super) struct EraseTableRows;
 
@@ -29,7 +34,14 @@ impl Handler for EraseTableRows {
             error_message: message(error.message),
             ..Response::default()
         };
-        erase(&context, &request).unwrap_or_else(failed).into()
+        let erased = async {
+            let response = erase(&context, &request)?;
+            if !request.validate_only && response.matching_files > 0 {
+                note_erasure(&context, &request).await?;
+            }
+            Ok(response)
+        };
+        Box::pin(erased).await.unwrap_or_else(failed).into()
     }
 }
 
@@ -70,4 +82,37 @@ fn erase(context: &Context, request: &Request) -> Result<Response, ApiError> {
         );
     }
     Ok(response)
+}
+
+/// Keeps a table in another store or under another name from bringing the rows back.
+async fn note_erasure(context: &Context, request: &Request) -> Result<(), ApiError> {
+    let image = context.node.image();
+    let Some(topic) = image.topic(&request.topic) else {
+        return Ok(());
+    };
+    let resource = ConfigResource::Topic(topic.name.clone());
+    let mut erasures = Erasures::parse(image.config(&resource, ERASURES).unwrap_or_default());
+    let id = Some(request.erasure_id.to_string());
+    let is_noted = erasures.0.insert(topic.name.to_string(), id.clone()) == Some(id);
+    if is_noted
+        || image
+            .running_node_without(ChronikVersion::Decisions)
+            .is_some()
+    {
+        return Ok(());
+    }
+    let alteration = ConfigAlteration {
+        resource,
+        ops: vec![(
+            ERASURES.to_owned(),
+            AlterConfigOp::Set(Some(erasures.encode())),
+        )],
+        replace: false,
+    };
+    let request = IncrementalAlterConfigs {
+        resources: vec![alteration],
+        validate_only: false,
+    };
+    let results = context.node.submit(request, TIMEOUT_MS).await?;
+    results.into_iter().try_for_each(|(_, result)| result)
 }

@@ -1,13 +1,15 @@
 //! The offsets of erased rows, which a rebuilt table leaves out. They are stored outside the table's folder:
 //!
 //! ```text
-//! chronik=erased/TOPIC/TABLE_UUID-RANDOM.json
+//! chronik=erased/TOPIC/TABLE_UUID-ERASURE_ID-RANDOM.json
 //! ```
+//! Release 0.6.0 wrote no erasure id. The topic's `chronik.table.erasures` names its earlier folders and its last erasure.
+//!
 //! Keeps: a list has no key, and is stored before its rows are erased. Absent: removing a list once no backup has its records.
 
 use chronik_controller::table::TableSettings;
 use chronik_iceberg::{Invalid, Metadata};
-use chronik_types::{PartitionId, TopicId};
+use chronik_types::{PartitionId, TopicId, Uuid};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +43,7 @@ impl Table {
         &self,
         of: &Metadata,
         topic_id: TopicId,
+        erasure: Uuid,
         rows: &[Identity],
     ) -> Result<(), Error> {
         for rows in rows.chunks(ROWS_PER_LIST) {
@@ -51,7 +54,7 @@ impl Table {
             };
             let bytes = serde_json::to_vec(&list).expect("numbers are valid JSON");
             let key = format!(
-                "{FOLDER}/{}/{}-{:016x}.json",
+                "{FOLDER}/{}/{}-{erasure}-{:016x}.json",
                 self.name,
                 of.table_uuid,
                 self.rng.next_u64()
@@ -71,30 +74,35 @@ impl Table {
         settings: &TableSettings,
         progress: &Progress,
     ) -> Result<Vec<Identity>, Error> {
-        let folder = format!("{FOLDER}/{}", self.name);
-        let mut names = self
-            .objects
-            .list(&folder)
-            .await
-            .map_err(failed("list", &folder))?;
-        // Only a takeover reads a table's own rows again.
-        names.retain(|name| {
-            name.ends_with(".json")
-                && (settings.takeover.is_some() || !name.starts_with(&of.table_uuid))
-        });
+        let mut folders = settings.erasures.0.clone();
+        folders.entry(self.name.clone()).or_default();
+        let mut keys = Vec::new();
+        for (topic, last_erasure) in folders {
+            let folder = format!("{FOLDER}/{topic}");
+            let mut names = self
+                .objects
+                .list(&folder)
+                .await
+                .map_err(failed("list", &folder))?;
+            let is_missing =
+                last_erasure.is_some_and(|id| !names.iter().any(|name| name.contains(&id)));
+            if is_missing && of.snapshots().is_empty() {
+                return Err(Error::ErasuresMissing(folder));
+            }
+            // Only a takeover reads a table's own rows again.
+            names.retain(|name| {
+                name.ends_with(".json")
+                    && (settings.takeover.is_some() || !name.starts_with(&of.table_uuid))
+            });
+            keys.extend(names.iter().map(|name| format!("{folder}/{name}")));
+        }
         let is_ahead = |[partition, offset, _]: &Identity| {
             let position = progress.positions.get(&PartitionId::new(*partition as i32));
             position.is_none_or(|position| position.offset.get() <= *offset)
         };
         let mut rows = Vec::new();
-        for names in names.chunks(READS_MAX) {
-            for list in try_join_all(
-                names
-                    .iter()
-                    .map(|name| self.read_list(format!("{folder}/{name}"))),
-            )
-            .await?
-            {
+        for keys in keys.chunks(READS_MAX) {
+            for list in try_join_all(keys.iter().map(|key| self.read_list(key.clone()))).await? {
                 // A restored topic has another id. The timestamp tells its old records from new ones.
                 if settings.is_imported || list.topic_id == settings.topic_id.to_string() {
                     rows.extend(list.rows.into_iter().filter(is_ahead));

@@ -217,6 +217,7 @@ const SETTINGS: TableSettings = TableSettings {
     takeover: None,
     allows_format_2: true,
     is_imported: false,
+    erasures: chronik_controller::table::Erasures(std::collections::BTreeMap::new()),
 };
 
 /// Runs a node's writer until it reports every record.

@@ -195,7 +195,7 @@ impl Task {
         let mut change = None;
         if let Some(rows) = erased {
             self.table
-                .list_as_erased(base, self.settings.topic_id, &rows)
+                .list_as_erased(base, self.settings.topic_id, erasure.id, &rows)
                 .await?;
             let rest = self.copy_without(base, entry, stored, selection).await?;
             change = Some(Change::replace(std::slice::from_ref(entry), rest));

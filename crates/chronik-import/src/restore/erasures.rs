@@ -1,0 +1,61 @@
+//! Gives a restored topic the note of its erased rows, so that no table of it brings them back.
+//!
+//! An erasure outlives a restore of an earlier time, so the note is that of the newest catalog.
+
+use chronik_controller::table::{ERASURES, Erasures, MODE};
+use chronik_remote::{Backup, CatalogTopic, OnDamage};
+
+use super::{PlannedTopic, Restore};
+use crate::error::Error;
+
+impl Restore<'_> {
+    /// The topics of the newest catalog, if the restore uses an earlier one.
+    pub(super) async fn later_topics(&self) -> Result<Vec<CatalogTopic>, Error> {
+        if self.backup.at.is_none() {
+            return Ok(Vec::new());
+        }
+        let newest = Backup::open(self.backup.archive.clone(), None, OnDamage::Skip).await?;
+        Ok(newest
+            .map(|backup| backup.catalog.topics)
+            .unwrap_or_default())
+    }
+
+    /// The value of `chronik.table.erasures`, if the topic needs one and the target takes it.
+    pub(super) async fn erasures_of(
+        &self,
+        planned: &PlannedTopic,
+        later: &[CatalogTopic],
+    ) -> Result<Option<String>, Error> {
+        let original = &planned.original;
+        let newest = later
+            .iter()
+            .find(|topic| topic.id == original.id)
+            .unwrap_or(original);
+        let mut erasures = Erasures::parse(newest.setting(ERASURES).unwrap_or_default());
+        let is_noted = !erasures.0.is_empty();
+        // The backup may not have the last note yet, and release 0.6.0 made none.
+        if planned.name != original.name
+            && newest
+                .setting(MODE)
+                .or_else(|| original.setting(MODE))
+                .is_some()
+        {
+            erasures.0.entry(original.name.clone()).or_default();
+        }
+        let value = erasures.encode();
+        if value.is_empty() {
+            return Ok(None);
+        }
+        let is_accepted = self
+            .target
+            .accepts(&planned.name, &[(ERASURES, &value)])
+            .await?;
+        if is_noted && !is_accepted {
+            self.observer.warning(&format!(
+                "rows of {} were erased, which the target cannot note; repeat the erasures in any table of {}",
+                original.name, planned.name
+            ));
+        }
+        Ok(is_accepted.then_some(value))
+    }
+}
