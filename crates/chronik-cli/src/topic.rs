@@ -357,6 +357,9 @@ async fn delete(args: &ArgMatches) -> Outcome {
         .get_many::<String>("NAME")
         .expect("clap requires a name");
     let client = cluster::connect(args).await?;
+    // The cluster protects `_schemas` only while the registry owns it.
+    let lost_with =
+        |name: &str| lost_with(name).or_else(|| (name == "_schemas").then_some("all schemas"));
     let is_allowed = |name: &&String| lost_with(name).is_none() || args.get_flag("force");
     let allowed: Vec<_> = names.clone().filter(is_allowed).cloned().collect();
     let mut lines = guard::preview_deletion(&client, &allowed).await;
