@@ -75,11 +75,22 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     };
     run_scenario(plan, level, &load, |world, clients| {
         let schedule = shape.has_operations.then(|| Schedule::new(world, clients));
-        all(world, clients, only, |world| match &schedule {
-            Some(schedule) => schedule.run(world, clients),
-            None => strike_all(world, only),
+        all(world, clients, only, |world| {
+            make_usual_faults(world, clients, only, schedule.as_ref())
         })
     })
+}
+
+fn make_usual_faults(
+    world: &mut World<'_>,
+    clients: &Clients,
+    only: Option<Kind>,
+    schedule: Option<&Schedule>,
+) -> Result<(), Stuck> {
+    match schedule {
+        Some(schedule) => schedule.run(world, clients),
+        None => strike_all(world, only),
+    }
 }
 
 fn all(

@@ -81,7 +81,9 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
             transactions::all(world, clients, only, shape)?;
         } else {
             let schedule = shape.has_operations.then(|| Schedule::new(world, clients));
-            super::all(world, clients, only, schedule.as_ref())?;
+            super::all(world, clients, only, |world| {
+                super::make_usual_faults(world, clients, only, schedule.as_ref())
+            })?;
         }
         if !shape.has_operations && (seed / 2).is_multiple_of(3) {
             depose_leader(world, &own, &store)?;

@@ -18,6 +18,10 @@ pub(super) enum Act {
     GoneEverywhere,
     /// Not an act, but what the advice is for: a wrong bit in every replica.
     CorruptEverywhere,
+    /// The newest records of every replica are cut off, so that its log is offline.
+    CutEverywhere,
+    /// The same on all nodes but one.
+    CutOnOthers,
     OlderFile,
     OlderDirectory,
     OldOverNew,
@@ -29,10 +33,12 @@ pub(super) enum Act {
     StaysDown,
 }
 
-pub(super) const ACTS: [Act; 10] = [
+pub(super) const ACTS: [Act; 12] = [
     Act::GoneByAge,
     Act::GoneEverywhere,
     Act::CorruptEverywhere,
+    Act::CutEverywhere,
+    Act::CutOnOthers,
     Act::OlderFile,
     Act::OlderDirectory,
     Act::OldOverNew,
@@ -43,8 +49,20 @@ pub(super) const ACTS: [Act; 10] = [
 ];
 
 impl Act {
-    pub(super) const fn is_on_all_nodes(self) -> bool {
-        matches!(self, Self::GoneEverywhere | Self::CorruptEverywhere)
+    pub(super) const fn is_on_several_nodes(self) -> bool {
+        matches!(self, Self::GoneEverywhere | Self::CorruptEverywhere) || self.cuts_logs()
+    }
+
+    pub(super) const fn cuts_logs(self) -> bool {
+        matches!(self, Self::CutEverywhere | Self::CutOnOthers)
+    }
+
+    /// Whether it is done to the cell's node, or to another one.
+    pub(super) const fn reaches(self, is_chosen: bool) -> bool {
+        match self {
+            Self::CutOnOthers => !is_chosen,
+            _ => is_chosen || self.is_on_several_nodes(),
+        }
     }
 
     /// `random` chooses among files. Returns the files that were changed.
@@ -86,6 +104,14 @@ impl Act {
                 return chosen
                     .filter(|path| disk.rot(path, |bytes| files::spoil(bytes, harm)))
                     .cloned()
+                    .collect();
+            }
+            Self::CutEverywhere | Self::CutOnOthers => {
+                let newest = [PLAIN, KEYED].map(|topic| partition_files(&disk, topic).1.pop());
+                return newest
+                    .into_iter()
+                    .flatten()
+                    .filter(|path| disk.rot(path, |bytes| files::spoil(bytes, Harm::CutShort)))
                     .collect();
             }
             Self::OlderFile => {

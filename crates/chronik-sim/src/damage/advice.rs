@@ -4,12 +4,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use chronik_client::ClientError;
+use chronik_client::health::{Health, Overview};
 use chronik_io::{Clock, Env, Exit, Rng, Waits};
 use chronik_log::{LogManager, LogManagerOptions};
 use chronik_types::{NodeId, Timestamp};
 
 use super::records::connect;
-use crate::machine::{DATA_DIR, wall_millis};
+use crate::machine::{DATA_DIR, node_at, wall_millis};
 use crate::steered::Nodes;
 use crate::world::Stuck;
 
@@ -37,6 +38,33 @@ pub(super) fn salvage_logs(nodes: &mut Nodes<'_, '_>, node: NodeId) -> Result<()
         logs.close().await.map_err(|error| error.to_string())
     })?;
     salvaged.map_err(|error| Stuck(format!("a salvage fails: {error}")))
+}
+
+/// Stops, salvages and starts each node that the status names for an offline log, one at a time.
+pub(super) fn salvage_offline_logs(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuck> {
+    for node in (0..nodes.world.plan.machines).map(node_at) {
+        let addresses = nodes.addresses();
+        let notes = nodes.ask("I12: the status does not end", async move {
+            let client = connect(&addresses).await;
+            let overview = Box::pin(Overview::take(&client, &[], ToString::to_string)).await;
+            overview.map(|overview| Health::of(&overview).remarks)
+        })?;
+        let notes = notes.map_err(|error| Stuck(format!("the status fails: {error}")))?;
+        let is_named = |note: &String| {
+            let named = note
+                .split_once("are corrupt and offline on ")
+                .and_then(|(_, rest)| rest.split(';').next());
+            named.is_some_and(|named| named.contains(&format!("node {node}")))
+        };
+        if notes.iter().any(is_named) {
+            nodes.stop(node)?;
+            salvage_logs(nodes, node)?;
+            nodes.start(node);
+            nodes.until_ready()?;
+            nodes.run_for(Duration::from_secs(4))?;
+        }
+    }
+    Ok(())
 }
 
 /// `chronik cluster elect-leaders --unclean`, if a partition has no leader. Returns whether one had none.

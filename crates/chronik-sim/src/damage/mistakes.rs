@@ -1,7 +1,7 @@
 //! An operator mishandles a data directory and then follows the nodes' advice, and nothing more is lost (I1, I4, I8).
 //!
 //! Each seed is one cell of the matrix: an act, the topics' replication, how the nodes stop, and the node's place in that.
-//! Records may be missing only where no replica is left with them, and only if a node has said so.
+//! Records may be missing only where neither a replica nor the store is left with them, and only if a node has said so.
 
 use std::time::Duration;
 
@@ -14,18 +14,20 @@ use tracing::Level;
 use super::acts::{ACTS, Act};
 use super::records::{KEYED, PLAIN, Records, connect, stored};
 use super::{REMEDY, advice, replicas_of};
+use crate::backup::SimStore;
 use crate::machine::{node_at, place};
 use crate::run::Report;
 use crate::steered::{self, Nodes};
 use crate::watch::Watch;
 use crate::world::Stuck;
 
-const LAYOUTS: [Layout; 6] = [
+const LAYOUTS: [Layout; 7] = [
     Layout::ThreeReplicas,
     Layout::MinIsrOne,
     Layout::Memory,
     Layout::TwoReplicas,
     Layout::OneReplica,
+    Layout::BackedUp,
     Layout::SingleNode,
 ];
 const STOPS: [Stop; 3] = [Stop::OnlyThatNode, Stop::OneByOne, Stop::AllDie];
@@ -44,6 +46,8 @@ enum Layout {
     Memory,
     TwoReplicas,
     OneReplica,
+    /// One replica, and a store that has all its records.
+    BackedUp,
     SingleNode,
 }
 
@@ -102,7 +106,16 @@ pub fn run(seed: u64, level: Level) -> Report {
 
 impl Cell {
     const fn has_one_replica(self) -> bool {
-        matches!(self.layout, Layout::OneReplica | Layout::SingleNode)
+        matches!(
+            self.layout,
+            Layout::OneReplica | Layout::BackedUp | Layout::SingleNode
+        )
+    }
+
+    /// Whether the store must make up for the act, because the rest of the log is still there.
+    fn is_repaired_from_store(self) -> bool {
+        self.layout == Layout::BackedUp
+            && (self.act == Act::GoneByAge || self.act.is_on_several_nodes())
     }
 
     const fn puts_metadata_back(self) -> bool {
@@ -116,7 +129,7 @@ impl Cell {
             Stop::OneByOne => false,
             Stop::AllDie => self.layout != Layout::Memory,
         };
-        has_eligible && !self.has_one_replica() && !self.act.is_on_all_nodes()
+        has_eligible && !self.has_one_replica() && !self.act.is_on_several_nodes()
     }
 }
 
@@ -130,7 +143,7 @@ fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
     let random = usize::try_from(nodes.draw(1 << 20)).unwrap_or(0);
     for node in stopped
         .iter()
-        .filter(|node| **node == victim || cell.act.is_on_all_nodes())
+        .filter(|node| cell.act.reaches(**node == victim))
     {
         let machine = &mut nodes.world.machines[place(*node)];
         machine.disk_changes += 1;
@@ -173,16 +186,26 @@ fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
     };
     nodes.until_whole()?;
     for (topic, mut expected) in [PLAIN, KEYED].into_iter().zip(before) {
-        if cell.has_one_replica() || cell.act.is_on_all_nodes() {
+        if (cell.has_one_replica() || cell.act.is_on_several_nodes())
+            && !cell.is_repaired_from_store()
+        {
             expected.retain(|(offset, _)| {
                 !dropped
                     .iter()
                     .any(|(of, offsets)| of == topic && offsets.contains(&offset.get()))
             });
         }
-        replicas_of(nodes, topic)?;
+        let has_intact_replica = replicas_of(nodes, topic)?
+            .iter()
+            .any(|node| !cell.act.reaches(*node == victim));
+        let may_lack_end = !cell.is_repaired_from_store()
+            && if cell.act.cuts_logs() {
+                !has_intact_replica
+            } else {
+                may_lack_end(nodes, cell, since)
+            };
         let read = stored(nodes, topic)?;
-        if read != expected && !(expected.starts_with(&read) && may_lack_end(nodes, cell, since)) {
+        if read != expected && !(expected.starts_with(&read) && may_lack_end) {
             let offsets = |records: &[(Offset, Bytes)]| {
                 Vec::from_iter(records.iter().map(|(offset, _)| offset.get()))
             };
@@ -199,6 +222,13 @@ fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
 /// Returns the order of the nodes, and a copy of the victim's disk from half way, taken while it ran or while it was stopped.
 fn fill(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(Records, Vec<NodeId>, SimDisk), Stuck> {
     nodes.set("transaction.state.log.num.partitions", "1");
+    if cell.layout == Layout::BackedUp {
+        let store = SimStore::draw(nodes.world.plan.seed, &nodes.world.recorder);
+        store.set_healed(true);
+        for machine in &nodes.world.machines {
+            machine.host.set_store(store.clone());
+        }
+    }
     nodes.start_all()?;
     let min_isr_one = Some(("min.insync.replicas", "1"));
     let (replicas, setting) = match cell.layout {
@@ -206,7 +236,7 @@ fn fill(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(Records, Vec<NodeId>, 
         Layout::MinIsrOne => (None, min_isr_one),
         Layout::Memory => (None, Some(("chronik.durability", "quorum-memory"))),
         Layout::TwoReplicas => (Some(2), min_isr_one),
-        Layout::OneReplica => (Some(1), None),
+        Layout::OneReplica | Layout::BackedUp => (Some(1), None),
     };
     let mut records = Records::create(nodes, replicas, setting)?;
     records.write(nodes, 4)?;
@@ -237,7 +267,7 @@ fn stop(
     order: &[NodeId],
     victim: NodeId,
 ) -> Result<Vec<NodeId>, Stuck> {
-    let is_alone = cell.stop == Stop::OnlyThatNode && !cell.act.is_on_all_nodes();
+    let is_alone = cell.stop == Stop::OnlyThatNode && !cell.act.is_on_several_nodes();
     let stopped = if is_alone {
         vec![victim]
     } else {
@@ -287,6 +317,13 @@ fn bring_back(
         if is_single {
             nodes.world.watch = Watch::default();
         }
+    } else if cell.act.cuts_logs() {
+        nodes.until_ready()?;
+        // An operator may try this first.
+        if nodes.draw(2) == 0 {
+            advice::elect_uncleanly(nodes)?;
+        }
+        advice::salvage_offline_logs(nodes)?;
     } else if cell.has_one_replica() && nodes.world.recorder.has_noted(since, "chronik log salvage")
     {
         nodes.kill(victim);
