@@ -93,7 +93,8 @@ impl Progress {
         result
     }
 
-    fn begin(&self, step: impl Into<String>) {
+    /// Names what the start does next.
+    pub fn begin(&self, step: impl Into<String>) {
         *self.step.lock() = step.into();
     }
 }

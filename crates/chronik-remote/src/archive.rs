@@ -444,6 +444,21 @@ impl Archive {
         }
     }
 
+    /// As [`Self::newest_manifest`], but passes over damaged ones.
+    pub async fn newest_intact_manifest(
+        &self,
+        partition_key: PartitionKey,
+    ) -> Result<Option<Manifest>, ArchiveError> {
+        let folder = Folder::Manifests(partition_key);
+        for version in self.versions(folder).await?.into_iter().rev() {
+            match self.get(folder, version).await {
+                Err(error) if error.is_damage() => {}
+                read => return read.map(Some),
+            }
+        }
+        Ok(None)
+    }
+
     /// As [`Self::store_ids`], but a store without one gets `random`.
     pub async fn ensure_id(&self, random: Uuid) -> Result<StoreIds, ArchiveError> {
         let ids = self.store_ids().await?;

@@ -30,6 +30,7 @@ mod testing;
 pub use chronik_controller::MetadataImage;
 pub use chronik_controller::acl;
 pub use chronik_controller::schema_validation::SubjectStrategy;
+pub use chronik_log::SalvagedLogs;
 pub use chronik_security::audit::AUDIT_LOGGER;
 pub use coordinator::registry::interface::{
     PayloadSchema, RecordPart, RegistryAccess, RegistryEnvironment, RegistryRecord,

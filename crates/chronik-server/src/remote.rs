@@ -21,6 +21,7 @@ mod jobs;
 mod lane;
 mod led;
 mod logged_failure;
+mod obsolete_records;
 mod offsets;
 mod reader;
 mod repair_source;

@@ -195,7 +195,7 @@ fn describe(node: NodeId, range: &DamagedRange, now: &str) -> String {
     lines.extend(consequence(range).map(str::to_owned));
     lines.extend(range.doubtful_transactions.iter().map(|one| format!("the outcome of the transaction at offsets {} to {} is lost, so dropping the range aborts it", one.first_offset, one.last_offset)));
     lines.push(match range.backed_up_offsets {
-        ..0 => "the backup's store does not say whether it has them".to_owned(),
+        ..0 => "the backup's store has nothing of this partition, or does not respond; check that chronik.remote.url is the right store and is mounted".to_owned(),
         0 => "no backup has them".to_owned(),
         stored => format!(
             "the backup lists {} of them, but its copy is damaged or does not fit this log; try `chronik remote restore {} --at {now} --as {} --no-groups`",

@@ -103,11 +103,15 @@ async fn salvage(
         .sum::<usize>()
         < SAMPLE_BYTES_MAX;
     for mut range in ranges {
-        if let Ok(Some(stored)) = &stored
-            && let Some(intact) = stored
-                .first_intact(partition, range.offsets.clone())
-                .await?
-        {
+        let intact = match &stored {
+            Ok(Some(stored)) => {
+                stored
+                    .first_intact(partition, range.offsets.clone())
+                    .await?
+            }
+            Ok(None) | Err(_) => None,
+        };
+        if let Some(intact) = intact {
             range.shorten(intact);
         }
         let (start, end) = (range.offsets.start, range.offsets.end);
@@ -118,14 +122,17 @@ async fn salvage(
         else {
             continue;
         };
+        // The last repair may have been tried some seconds ago.
+        let is_lost = finding.is_lost && stored.is_ok() && intact != Some(start);
         let mut described = DamagedRange {
-            is_lost: finding.is_lost,
-            backed_up_offsets: stored.as_ref().map_or(-1, |stored| {
-                let offsets = stored
-                    .as_ref()
-                    .map_or(start..start, |stored| stored.offsets());
-                (offsets.end.min(end).get() - offsets.start.max(start).get()).max(0)
-            }),
+            is_lost,
+            backed_up_offsets: match &stored {
+                Ok(Some(stored)) => (stored.offsets().end.min(end).get()
+                    - stored.offsets().start.max(start).get())
+                .max(0),
+                Ok(None) if !node.remote.backs_up(partition) => 0,
+                Ok(None) | Err(_) => -1,
+            },
             absent_replicas: absent.clone(),
             ..describe(partition, &range)
         };
@@ -133,7 +140,7 @@ async fn salvage(
             described.sample = range.sample.clone();
         }
         let wanted = (topic_id.get(), index.get(), start.get(), end.get());
-        if finding.is_lost
+        if is_lost
             && request.drops.iter().any(|one| {
                 (
                     one.topic_id,

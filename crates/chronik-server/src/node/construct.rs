@@ -278,6 +278,9 @@ impl Storage {
         setup.health.enter(Stage::Recovering);
         let progress = Arc::clone(&pages.recovery);
         let (logs, report) = storage::recover(env, config, &data_dir, progress).await?;
+        pages
+            .recovery
+            .begin("completing salvaged logs from the backup");
         let backup = store.zip(*data_dir.cluster_id().borrow());
         Box::pin(crate::remote::complete_salvaged_logs(
             env,

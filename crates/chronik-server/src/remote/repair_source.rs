@@ -1,24 +1,26 @@
 //! The store as a source for the repair of a log, beside the other replicas (decision 0016).
 //!
 //! Keeps I2: batches are returned only if the store and the log have one leader epoch at or behind their end, and so the
-//! same history. Keeps I11: a compacted log gets no value whose tombstone it has removed.
+//! same history. Keeps I11: a compacted log gets no value whose tombstone it has removed, unless that is damaged in the store.
 //! Absent: the store's earlier generations, which are histories that an unclean election has ended.
 
 use std::ops::Range;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
+use chronik_io::task::blocking;
 use chronik_log::LogRead;
 use chronik_protocol::BatchIter;
 use chronik_remote::{Archive, ArchiveError, Manifest, PartitionKey};
-use chronik_replication::Compacted;
-use chronik_types::{LeaderEpoch, Offset};
+use chronik_types::{LeaderEpoch, Offset, Uuid};
 
 use super::Remote;
+use super::obsolete_records::ObsoleteRecords;
 use super::reader::RESPONSE_MAX;
 use crate::replica::partition::Partition;
 
 /// Of one request to the store.
 const SPAN_BYTES: u64 = 2 << 20;
+const SCAN_BYTES: usize = 2 << 20;
 
 /// Why the store has returned no batches.
 #[derive(Debug)]
@@ -29,7 +31,7 @@ pub(crate) enum StoreError {
     Damaged { next: Offset },
 }
 
-/// The newest manifest of one partition, and its chunks.
+/// The newest intact manifest of one partition, and its chunks.
 pub(crate) struct StoredLog<'a> {
     archive: &'a Archive,
     key: PartitionKey,
@@ -43,36 +45,53 @@ pub(super) struct StoredBatches {
 }
 
 impl Remote {
+    /// Whether the store should have a partition.
+    pub(crate) fn backs_up(&self, partition: &Partition) -> bool {
+        self.archive().is_some()
+            && !partition.topic.is_internal()
+            && self.node.image().is_backed_up(&partition.topic)
+    }
+
     /// The store's copy of a partition, if it has one.
     pub(crate) async fn stored_log(
         &self,
         partition: &Partition,
     ) -> Result<Option<StoredLog<'_>>, String> {
-        let is_backed_up = self.node.image().is_backed_up(&partition.topic);
         let Some(archive) = self.archive().filter(|_| !partition.topic.is_internal()) else {
             return Ok(None);
         };
-        match StoredLog::open(archive, partition.key()).await {
+        match StoredLog::open(archive, partition.key(), partition.store()).await {
             // The store may have it from before the backup was turned off, but it is not waited for.
-            Err(_) if !is_backed_up => Ok(None),
+            Err(_) if !self.backs_up(partition) => Ok(None),
             opened => opened,
         }
     }
 }
 
 impl<'a> StoredLog<'a> {
+    /// Fails for a store that may be the wrong one, as an empty mount point is: it has no id, or not that of a tiered topic.
     pub(super) async fn open(
         archive: &'a Archive,
         key: PartitionKey,
+        store_id: Option<Uuid>,
     ) -> Result<Option<Self>, String> {
-        let manifest = match in_time(archive.newest_manifest(key), Offset::ZERO).await {
-            Ok(manifest) => manifest,
-            Err(StoreError::Unavailable(reason)) => return Err(reason),
-            // The upload replaces it.
-            Err(StoreError::Damaged { .. }) => {
-                return Err("the partition's newest manifest is corrupt".to_owned());
-            }
+        let requests = async {
+            tokio::try_join!(biased; archive.store_ids(), archive.newest_intact_manifest(key))
         };
+        let (ids, manifest) =
+            in_time(requests, Offset::ZERO)
+                .await
+                .map_err(|error| match error {
+                    StoreError::Unavailable(reason) => reason,
+                    StoreError::Damaged { .. } => "its listing is damaged".to_owned(),
+                })?;
+        if ids.least().is_none() {
+            return Err(
+                "it has no backup of this cluster; check chronik.remote.url and its mount"
+                    .to_owned(),
+            );
+        }
+        store_id.map_or(Ok(()), |id| ids.check(id))?;
         Ok(manifest.map(|manifest| Self {
             archive,
             key,
@@ -90,15 +109,6 @@ impl<'a> StoredLog<'a> {
         self.manifest.removal
     }
 
-    /// Whether its batches from `start` on may be mixed with those of a log that has compacted so far.
-    fn may_mix(&self, log: Compacted, start: Offset) -> bool {
-        let stored = Compacted {
-            cleaned: self.manifest.removal,
-            removal: self.manifest.removal,
-        };
-        stored.may_mix(log, start)
-    }
-
     /// About `bytes_max` from the start of a corrupt range; `None` if the store cannot supply that.
     pub(crate) async fn read_for(
         &self,
@@ -106,7 +116,59 @@ impl<'a> StoredLog<'a> {
         offsets: Range<Offset>,
         bytes_max: usize,
     ) -> Result<Option<LogRead>, StoreError> {
-        if !self.may_mix(partition.compacted(), offsets.start) {
+        let (start, log) = (offsets.start, partition.compacted());
+        match self.read_matching(partition, offsets, bytes_max).await? {
+            Some(read) if log.removal > self.manifest.removal.max(start) => self
+                .compact(read, log.cleaned.max(log.removal))
+                .await
+                .map(Some),
+            read => Ok(read),
+        }
+    }
+
+    /// Removes the records that the store's batches below `cleaned` make obsolete.
+    async fn compact(&self, read: LogRead, cleaned: Offset) -> Result<LogRead, StoreError> {
+        let LogRead {
+            mut batches,
+            next_offset,
+        } = read;
+        let invalid = |_| StoreError::Damaged { next: next_offset };
+        let own = batches.clone();
+        let mut obsolete = blocking(move || ObsoleteRecords::among(own))
+            .await
+            .map_err(invalid)?;
+        let (mut next, end) = (next_offset, self.manifest.end());
+        loop {
+            obsolete = blocking(move || obsolete.observe(&batches).map(|()| obsolete))
+                .await
+                .map_err(invalid)?;
+            if next >= cleaned.min(end) {
+                let batches = blocking(move || obsolete.remove()).await.map_err(invalid)?;
+                return Ok(LogRead {
+                    batches,
+                    next_offset,
+                });
+            }
+            (batches, next) = match self.read(next..end, SCAN_BYTES).await {
+                Ok(later) => later.map_or((Bytes::new(), end), |later| {
+                    (later.read.batches, later.read.next_offset)
+                }),
+                Err(StoreError::Damaged { next: intact }) => {
+                    (Bytes::new(), intact.max(next.next()))
+                }
+                Err(unavailable) => return Err(unavailable),
+            };
+        }
+    }
+
+    /// The batches as they are stored, if they have the log's history and every tombstone that the log still needs.
+    async fn read_matching(
+        &self,
+        partition: &Partition,
+        offsets: Range<Offset>,
+        bytes_max: usize,
+    ) -> Result<Option<LogRead>, StoreError> {
+        if self.manifest.removal > partition.compacted().cleaned.max(offsets.start) {
             return Ok(None);
         }
         let log_end = partition.log_offsets().log_end;
@@ -127,7 +189,7 @@ impl<'a> StoredLog<'a> {
     ) -> Result<Option<Offset>, String> {
         let mut from = offsets.start.max(self.manifest.log_start);
         while from < offsets.end {
-            match self.read_for(partition, from..offsets.end, 1).await {
+            match self.read_matching(partition, from..offsets.end, 1).await {
                 Ok(read) => return Ok(read.map(|_| from)),
                 Err(StoreError::Damaged { next }) => from = next.max(from.next()),
                 Err(StoreError::Unavailable(reason)) => return Err(reason),
@@ -190,11 +252,7 @@ impl<'a> StoredLog<'a> {
     }
 
     /// The batches of some blocks, and the offset at which the next block begins.
-    async fn read_span(
-        &self,
-        from: Offset,
-        bytes: u64,
-    ) -> Result<(bytes::Bytes, Offset), StoreError> {
+    async fn read_span(&self, from: Offset, bytes: u64) -> Result<(Bytes, Offset), StoreError> {
         let end = self.manifest.end();
         let chunk = in_time(
             self.archive.find_chunk_at(self.key, &self.manifest, from),

@@ -1,16 +1,19 @@
 //! Appends to the logs that `chronik log salvage` has cut short what the store still has of them.
 //!
 //! It runs during the start, before any of them can lead, so that no new record gets the offset of an uploaded one. The
-//! start waits for a store that is unavailable. Absent: a log whose history differs from the store's, which stays as it is.
+//! start waits for a store that is unavailable. A damaged block of the store becomes an empty batch, so that later records keep
+//! their offsets. Absent: a log whose history differs from the store's, which stays as it is. If a damaged block has a transaction's
+//! marker, that transaction ends with its producer's next one.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_io::Env;
 use chronik_io::store::Store;
-use chronik_log::{LogManager, PartitionLog, SalvagedLogs};
-use chronik_protocol::BatchIter;
+use chronik_log::{LogManager, LogRead, PartitionLog, SalvagedLogs};
+use chronik_protocol::{BatchIter, filler_batch, rewrite_base_offset_and_epoch};
 use chronik_remote::Archive;
 use chronik_types::{ClusterId, LeaderEpoch, Offset};
 use futures_util::StreamExt as _;
@@ -82,7 +85,7 @@ async fn complete(env: &Env, archive: &Archive, log: Arc<PartitionLog>) -> Resul
     let partition = log.key().topic_partition();
     let named = |error: &dyn std::fmt::Display| format!("{partition}: {error}");
     let key = (log.key().topic_id, log.key().partition);
-    let Some(stored) = StoredLog::open(archive, key)
+    let Some(stored) = StoredLog::open(archive, key, None)
         .await
         .map_err(|error| named(&error))?
     else {
@@ -98,24 +101,55 @@ async fn complete(env: &Env, archive: &Archive, log: Arc<PartitionLog>) -> Resul
             log.reset(start).await.map_err(|error| named(&error))?;
             start
         }
-        Ok(Start::Diverged) | Err(StoreError::Damaged { .. }) => return Ok(()),
-        Err(StoreError::Unavailable(reason)) => return Err(named(&reason)),
+        Ok(Start::Diverged) => return Ok(()),
+        Err(reason) => return Err(named(&reason)),
     };
     while next < upto {
-        match stored.read(next..upto, PIECE_BYTES).await {
-            Ok(Some(piece)) => {
-                log.wait_for_journal_space().await;
-                log.append_as_follower(env.clock.wall(), piece.read.batches)
-                    .map_err(|error| named(&error))?;
-                next = piece.read.next_offset;
+        let piece = match stored.read(next..upto, PIECE_BYTES).await {
+            Ok(Some(piece)) => piece.read,
+            Ok(None) => break,
+            Err(StoreError::Damaged { next: intact }) => {
+                let lost = next..intact
+                    .clamp(next.next(), upto)
+                    .min(next.plus(i32::MAX.into()));
+                tracing::warn!(event = "corrupt_range_dropped", %partition, from = %lost.start, upto = %lost.end, "neither a salvaged log nor the backup has these offsets intact");
+                filler(&stored, &log, lost)
             }
-            Ok(None) | Err(StoreError::Damaged { .. }) => break,
             Err(StoreError::Unavailable(reason)) => return Err(named(&reason)),
-        }
+        };
+        log.wait_for_journal_space().await;
+        log.append_as_follower(env.clock.wall(), piece.batches)
+            .map_err(|error| named(&error))?;
+        next = piece.next_offset;
     }
     log.raise_removal_offset(stored.removal_offset());
     tracing::warn!(event = "salvaged_log_completed", %partition, %from, upto = %log.offsets().log_end, "appended the records that the backup has to a salvaged log");
     Ok(())
+}
+
+/// An empty batch for offsets that are lost. At the store's end it has the store's leader epoch, so that the upload goes on.
+fn filler(stored: &StoredLog<'_>, log: &PartitionLog, lost: Range<Offset>) -> LogRead {
+    let own = log.epochs().last().map(|(epoch, _)| *epoch);
+    let epoch = own.max(last_epoch(stored).filter(|_| lost.end == stored.offsets().end));
+    let mut batch =
+        filler_batch(i32::try_from(lost.end.get() - lost.start.get()).unwrap_or(i32::MAX)).to_vec();
+    rewrite_base_offset_and_epoch(
+        &mut batch,
+        lost.start.get(),
+        epoch.map_or(0, LeaderEpoch::get),
+    );
+    LogRead {
+        batches: batch.into(),
+        next_offset: lost.end,
+    }
+}
+
+fn last_epoch(stored: &StoredLog<'_>) -> Option<LeaderEpoch> {
+    stored
+        .manifest
+        .entries()
+        .map(|entry| entry.last_epoch)
+        .max()
 }
 
 /// How a log that ends before its backup gets the rest.
@@ -126,50 +160,73 @@ enum Start {
     Diverged,
 }
 
-async fn find_start(stored: &StoredLog<'_>, log: &PartitionLog) -> Result<Start, StoreError> {
+/// Fails if the store is unavailable.
+async fn find_start(stored: &StoredLog<'_>, log: &PartitionLog) -> Result<Start, String> {
     let (own, manifest) = (log.offsets(), &stored.manifest);
     if own.log_start == own.log_end || own.log_end <= manifest.log_start {
         // Consumers read a tiered topic's older records from the store.
         let last_chunk = manifest.chunks.last().filter(|_| manifest.may_have_evicted);
-        let start = last_chunk.map_or(manifest.log_start, |chunk| {
-            chunk.base.max(manifest.log_start)
-        });
-        return first_batch(stored, start.max(own.log_end))
-            .await
-            .map(|batch| batch.map_or(Start::Diverged, |(base, _)| Start::Replace(base)));
+        let start = last_chunk
+            .map_or(manifest.log_start, |chunk| {
+                chunk.base.max(manifest.log_start)
+            })
+            .max(own.log_end);
+        return Ok(Start::Replace(
+            first_batch(stored, start)
+                .await?
+                .map_or(start, |(base, _)| base),
+        ));
     }
     let last = own.log_end.plus(-1);
-    let has_same_history = first_batch(stored, last)
-        .await?
-        .is_some_and(|(base, epoch)| {
-            // In a compacted topic, the store may have only a later batch.
-            if base <= last {
-                log.epoch_at(last) == Some(epoch)
-            } else {
-                log.epoch_at(last) <= Some(epoch)
-            }
-        });
+    let has_same_history = match first_batch(stored, last).await? {
+        Some((base, epoch)) if base <= last => log.epoch_at(last) == Some(epoch),
+        // In a compacted topic, the store may have only a later batch.
+        Some((_, epoch)) => log.epoch_at(last) <= Some(epoch),
+        None => log.epoch_at(last) <= last_epoch(stored),
+    };
     if !has_same_history {
         return Ok(Start::Diverged);
     }
-    // Otherwise the log may have a value whose tombstone the store no longer has.
-    if manifest.removal <= own.log_end {
-        return Ok(Start::Append);
+    // The log may have a value whose tombstone the store no longer has. That is the lesser harm if the store is damaged.
+    if manifest.removal > own.log_end && is_intact(stored, manifest.log_start..own.log_end).await? {
+        return Ok(Start::Replace(manifest.log_start));
     }
-    Ok(Start::Replace(manifest.log_start))
+    Ok(Start::Append)
 }
 
-/// The base offset and the leader epoch of the first stored batch that ends after an offset.
+async fn is_intact(stored: &StoredLog<'_>, mut offsets: Range<Offset>) -> Result<bool, String> {
+    while !offsets.is_empty() {
+        let Some(piece) = read_intact(stored, offsets.start, PIECE_BYTES).await? else {
+            return Ok(false);
+        };
+        offsets.start = piece.next_offset;
+    }
+    Ok(true)
+}
+
+/// The base offset and the leader epoch of the first stored batch that ends after an offset; `None` if it is damaged.
 async fn first_batch(
     stored: &StoredLog<'_>,
     offset: Offset,
-) -> Result<Option<(Offset, LeaderEpoch)>, StoreError> {
-    let piece = stored.read(offset..stored.offsets().end, 1).await?;
-    let first = piece.and_then(|piece| BatchIter::new(&piece.read.batches).next()?.ok());
+) -> Result<Option<(Offset, LeaderEpoch)>, String> {
+    let piece = read_intact(stored, offset, 1).await?;
+    let first = piece.and_then(|piece| BatchIter::new(&piece.batches).next()?.ok());
     Ok(first.map(|(_, header)| {
         (
             Offset::new(header.base_offset),
             LeaderEpoch::new(header.partition_leader_epoch),
         )
     }))
+}
+
+async fn read_intact(
+    stored: &StoredLog<'_>,
+    from: Offset,
+    bytes_max: usize,
+) -> Result<Option<LogRead>, String> {
+    match stored.read(from..stored.offsets().end, bytes_max).await {
+        Ok(piece) => Ok(piece.map(|piece| piece.read)),
+        Err(StoreError::Damaged { .. }) => Ok(None),
+        Err(StoreError::Unavailable(reason)) => Err(reason),
+    }
 }

@@ -97,7 +97,11 @@ async fn serve(
     };
     let data_dir = config.data_dir.components().as_path().display().to_string();
     let ownership = ownership_advice(&config);
-    let node = Node::start_with(env, config, levels.clone(), plugins).await;
+    let abandoned = abandoned_start(chronik_server::SalvagedLogs::of(&config.data_dir).path());
+    let node = tokio::select! {
+        node = Node::start_with(env, config, levels.clone(), plugins) => node,
+        outcome = abandoned => return outcome,
+    };
     let node = node.map_err(|error| {
         let code = match error {
             StartError::DataDir(_)
@@ -145,6 +149,28 @@ async fn serve(
         _ = interrupt.recv() => Ok(()),
     };
     outcome.and(stop(node, &levels, terminate, interrupt).await)
+}
+
+/// Ends after a signal if the start waits for the store to complete salvaged logs. Any other start finishes, and the node then
+/// stops cleanly.
+async fn abandoned_start(salvaged_logs: std::path::PathBuf) -> Outcome {
+    let (mut terminate, mut interrupt) = (
+        signals(SignalKind::terminate())?,
+        signals(SignalKind::interrupt())?,
+    );
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    loop {
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        if salvaged_logs.exists() {
+            return Err(Failure::new(
+                ExitCode::Failure,
+                "stopped before the salvaged logs were completed; the next start continues",
+            ));
+        }
+    }
 }
 
 /// Stops cleanly; a second signal ends at once, which is safe: nothing acknowledged depends on it.

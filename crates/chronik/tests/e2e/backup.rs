@@ -5,6 +5,7 @@
 mod copies;
 mod damage;
 mod intent;
+mod repair;
 pub(crate) mod secured;
 mod status;
 mod stores;

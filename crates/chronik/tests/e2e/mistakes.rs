@@ -10,7 +10,8 @@ use crate::filesystem::{Filesystem, has_program, is_root, run};
 use crate::node::{BINARY, Node, data_dir};
 use crate::sick_disk::files;
 
-fn spoil(partition: &Path, text: &str) {
+/// Flips a bit of the first occurrence of a text in the first segment.
+pub(crate) fn spoil(partition: &Path, text: &str) {
     let segment = &files(partition, "log")[0];
     let mut bytes = std::fs::read(segment).unwrap();
     let at = bytes
@@ -36,40 +37,55 @@ fn advised<'a>(text: &'a str, start: &str) -> &'a str {
 }
 
 #[test]
-fn a_salvage_drops_only_the_corrupt_batch_and_names_the_restore_that_has_it() {
-    let dir = data_dir();
-    let (data, store) = (dir.path().join("data"), dir.path().join("store"));
-    let node = start_backed_up(&data, &store);
-    node.run(
-        "topic create t --partitions 1 -c cleanup.policy=compact",
-        "",
-    );
-    for line in ["a:first\n", "b:second\n", "c:third\n"] {
-        node.run("produce t -K :", line);
-    }
-    node.run("remote status --wait 40s", "");
-    assert_eq!(node.terminate(), Some(0));
-    spoil(&data.join("t-0"), "second");
+fn a_salvage_drops_only_the_corrupt_batch_and_is_needless_with_a_backup() {
+    for is_backed_up in [false, true] {
+        let dir = data_dir();
+        let (data, store) = (dir.path().join("data"), dir.path().join("store"));
+        let start = || {
+            if is_backed_up {
+                start_backed_up(&data, &store)
+            } else {
+                Node::start(&data)
+            }
+        };
+        let node = start();
+        node.run(
+            "topic create t --partitions 1 -c cleanup.policy=compact",
+            "",
+        );
+        for line in ["a:first\n", "b:second\n", "c:third\n"] {
+            node.run("produce t -K :", line);
+        }
+        if is_backed_up {
+            node.run("remote status --wait 40s", "");
+        }
+        assert_eq!(node.terminate(), Some(0));
+        spoil(&data.join("t-0"), "second");
 
-    let node = start_backed_up(&data, &store);
-    assert_eq!(
-        node.command(&["topic", "salvage", "t", "--dry-run"]).0,
-        Some(1)
-    );
-    assert_eq!(node.command(&["topic", "salvage", "t"]).0, Some(2));
-    let line = node.find_line("segment_not_repaired");
-    let report = node.run(&format!("{} --yes", &advised(&line, "chronik ")[8..]), "");
-    assert!(
-        report.contains("offsets 1 to 1") && report.contains("readable: b\n"),
-        "{report}"
-    );
-    assert_eq!(files(&data.join("t-0"), "damaged").len(), 1);
-    assert_eq!(values(&node, "t"), "first third ");
-    node.run("cluster status --wait-healthy 30s", "");
-    node.run(&advised(&report, "chronik ")[8..], "");
-    assert_eq!(values(&node, "t-restored"), "first second third ");
-    assert_eq!(node.terminate(), Some(0));
-    assert_eq!(crate::sick_disk::log_command("check", &data).0, 0);
+        let node = start();
+        if is_backed_up {
+            node.command(&["topic", "salvage", "t", "--dry-run"]);
+            node.find_line("segment_repaired");
+            assert_eq!(values(&node, "t"), "first second third ");
+        } else {
+            assert_eq!(
+                node.command(&["topic", "salvage", "t", "--dry-run"]).0,
+                Some(1)
+            );
+            assert_eq!(node.command(&["topic", "salvage", "t"]).0, Some(2));
+            let line = node.find_line("segment_not_repaired");
+            let report = node.run(&format!("{} --yes", &advised(&line, "chronik ")[8..]), "");
+            assert!(
+                report.contains("offsets 1 to 1") && report.contains("readable: b\n"),
+                "{report}"
+            );
+            assert_eq!(files(&data.join("t-0"), "damaged").len(), 1);
+            assert_eq!(values(&node, "t"), "first third ");
+        }
+        node.run("cluster status --wait-healthy 30s", "");
+        assert_eq!(node.terminate(), Some(0));
+        assert_eq!(crate::sick_disk::log_command("check", &data).0, 0);
+    }
 }
 
 #[test]

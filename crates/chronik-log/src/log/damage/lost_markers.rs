@@ -52,6 +52,8 @@ pub(super) struct LostMarker {
     pub(super) marker: TransactionMarker,
     /// If the transaction may have been committed: the offsets of its batches before the range.
     pub(super) doubtful: Option<Range<Offset>>,
+    /// Where it was, which only the index of aborted transactions says.
+    pub(super) abort_offset: Option<Offset>,
 }
 
 impl LostMarkers {
@@ -156,6 +158,10 @@ impl LostMarkers {
                     version: TransactionVersion::V2,
                 },
                 doubtful: (own == Outcome::Unknown).then(|| open.first..open.last.next()),
+                abort_offset: match own {
+                    Outcome::Aborted(offset) => Some(offset),
+                    Outcome::Committed | Outcome::Open | Outcome::Unknown => None,
+                },
             });
         }
         Ok(markers)

@@ -53,10 +53,17 @@ impl CorruptRange {
         self.markers.iter().map(|lost| lost.marker)
     }
 
-    /// Leaves the offsets from `end` on to a repair. A range with markers stays whole, because their offsets are unknown.
+    /// Leaves the offsets from `end` on to a repair. The markers stay, and so do enough offsets for them: one that the repair
+    /// brings back ends its transaction a second time, with the same outcome.
     pub fn shorten(&mut self, end: Offset) {
-        if self.markers.is_empty() && self.offsets.start < end {
-            self.offsets.end = end.min(self.offsets.end);
+        if self.offsets.start < end {
+            self.markers
+                .retain(|lost| lost.abort_offset.is_none_or(|offset| offset < end));
+            let room = self
+                .offsets
+                .start
+                .plus(i64::try_from(self.markers.len()).unwrap_or(0));
+            self.offsets.end = end.max(room).min(self.offsets.end);
         }
     }
 
