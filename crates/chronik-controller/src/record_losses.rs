@@ -110,9 +110,10 @@ pub(crate) fn add_for_unclean_elections(image: &MetadataImage, records: &mut Vec
             .topic_by_id(*topic)
             .filter(|known| holds_ids(&known.name))?;
         let is_new = known.partition(*partition)?.unclean_epoch != Some(epoch);
+        // From this level on, a node keeps such configurations, also those that it does not know.
         (is_new
             && image
-                .running_node_without(ChronikVersion::Decisions)
+                .running_node_without(ChronikVersion::AppliedFiles)
                 .is_none())
         .then(|| one_more(image, *topic, *partition, epoch))
     };

@@ -188,8 +188,10 @@ impl State {
 
     /// The highest id that the context ever had, or 0. A context of which all records are lost may have had any skipped one.
     pub(crate) fn max_id(&self, context: &str) -> i32 {
-        let skipped = self.skipped.values().copied().fold(0, i32::saturating_add);
-        self.ids.get(context).map_or(0, |ids| ids.max).max(skipped)
+        self.ids
+            .get(context)
+            .map_or(0, |ids| ids.max)
+            .max(self.skipped_ids())
     }
 
     /// Every context that ever had a schema, in order. The default context is first.

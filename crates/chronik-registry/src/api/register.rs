@@ -182,10 +182,7 @@ impl Call<'_> {
     }
 
     fn next_key(&self, subject: &Subject) -> Result<VersionKey, Error> {
-        let last = self.state.versions(subject, Filter::All).next_back();
-        let next = last
-            .map_or(0, |last| last.key.version.max(0))
-            .checked_add(1);
+        let next = self.state.last_used_version(subject).checked_add(1);
         next.map(|number| subject.at(number)).ok_or_else(|| {
             Code::NotPermitted.with(format!(
                 "Subject '{subject}' has used its last version number."

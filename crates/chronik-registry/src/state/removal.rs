@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::{State, Version};
+use super::{Filter, State, Version};
 use crate::record::{Key, Record};
 use crate::subject::{DEFAULT_CONTEXT, Subject, VersionKey};
 
@@ -14,6 +14,7 @@ use crate::subject::{DEFAULT_CONTEXT, Subject, VersionKey};
 pub(super) const LOSSES_PREFIX: &str = ":lost:";
 /// More than a registry has given out, also if an import or a restore has skipped some.
 const IDS_PER_LOSS: i32 = 1_000_000;
+const VERSIONS_PER_LOSS: i32 = 1_000;
 
 impl State {
     /// The records that a leader commits, in this order, after it has loaded the topic and before any other
@@ -31,6 +32,27 @@ impl State {
         max_ids
             .chain(keys.flat_map(|key| self.tombstones(&key)))
             .collect()
+    }
+
+    /// The highest version number that a subject may have had, or 0. References and clients pin versions, so one that was
+    /// last changed before a loss skips those that may be lost. Other subjects keep counting from 1.
+    pub(crate) fn last_used_version(&self, subject: &Subject) -> i32 {
+        let last = self.versions(subject, Filter::All).next_back();
+        let number = last.map_or(0, |last| last.key.version.max(0));
+        let skipped = self.skipped_ids();
+        let is_referred_to = || {
+            self.referrers(&subject.at(number.saturating_add(1)))
+                .next()
+                .is_some()
+        };
+        if skipped > 0 && (last.is_some_and(|last| last.id <= skipped) || is_referred_to()) {
+            return number.max(skipped / IDS_PER_LOSS * VERSIONS_PER_LOSS);
+        }
+        number
+    }
+
+    pub(super) fn skipped_ids(&self) -> i32 {
+        self.skipped.values().copied().fold(0, i32::saturating_add)
     }
 
     /// The records that move the next id of every context past those that the topic may have lost, unless the log has them

@@ -98,7 +98,7 @@ async fn the_registry_creates_and_protects_its_topic_and_keeps_its_ids_through_a
     );
 
     let owns = "schema registry owns _schemas";
-    assert_refused(&node, "topic delete _schemas", owns);
+    assert_refused(&node, "topic delete _schemas --force", owns);
     assert_refused(&node, "topic alter _schemas --partitions 2", owns);
     assert_refused(
         &node,
@@ -283,7 +283,8 @@ fn only_the_first_change_ever_creates_the_topic() {
 
     let own = "config set --topic _schemas chronik.registry.owned";
     node.run(&format!("{own}=false"), "");
-    node.run("topic delete _schemas", "");
+    assert_refused(&node, "topic delete _schemas", "--force");
+    node.run("topic delete _schemas --force", "");
     node.kill();
     let node = Node::start_with(dir.path(), &FLAGS);
     let registry = Registry::of(&node);

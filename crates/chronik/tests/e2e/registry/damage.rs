@@ -5,6 +5,9 @@ use chronik_protocol::BatchIter;
 use chronik_types::{PartitionId, Timestamp, TransactionVersion};
 
 use super::*;
+use crate::backup::until;
+use crate::mistakes::spoil;
+use crate::sick_disk::{cut, log_command};
 use crate::transactions::producer;
 
 const OWN: &str = "config set --topic _schemas chronik.registry.owned=true";
@@ -37,6 +40,58 @@ fn after_a_corrupt_batch_the_other_schemas_are_served_and_no_id_is_given_out() {
     assert_read_only(&node, "corrupt");
     node.run(&OWN.replace("true", "false"), "");
     assert_refused(&node, OWN, "corrupt");
+}
+
+#[test]
+fn after_a_salvage_no_schema_gets_the_id_or_version_of_a_lost_one() {
+    for is_offline in [false, true] {
+        let dir = data_dir();
+        let node = Node::start_with(dir.path(), &FLAGS);
+        let ids = ["Kept", "Lost"].map(|name| {
+            let registry = Registry::of(&node);
+            registry
+                .try_call("PUT /config", &json!({"compatibility": "NONE"}))
+                .unwrap();
+            registry.id_of("s", name)
+        });
+        assert_eq!(node.terminate(), Some(0));
+        let log = dir.path().join("_schemas-0/00000000000000000000.log");
+        if is_offline {
+            cut(&log, log.metadata().unwrap().len() - 10);
+            assert_eq!(log_command("salvage", dir.path()).0, 0);
+        } else {
+            spoil(log.parent().unwrap(), "Lost");
+        }
+        let mut node = Node::start_with(dir.path(), &FLAGS);
+        if !is_offline {
+            node.find_line("segment_not_repaired");
+            node.run("topic salvage _schemas --yes", "");
+        }
+        let mut new = Vec::new();
+        for name in ["New", "Newer"] {
+            let registry = Registry::of(&node);
+            until("the registry takes changes", || {
+                registry.register("s", name).unwrap().0 == 200
+            });
+            new.push(registry.id_of("s", name));
+            assert_eq!(registry.id_of("s", "Kept"), ids[0]);
+            assert_eq!(
+                registry.call(&format!("GET /schemas/ids/{}", ids[1])).0,
+                404
+            );
+            node.kill();
+            node = Node::start_with(dir.path(), &FLAGS);
+        }
+        assert!(new[0] > ids[1] && new[1] == new[0] + 1, "{new:?}");
+        let registry = Registry::of(&node);
+        registry.id_of("other", "Other");
+        let versions = ["s", "other"].map(|subject| {
+            registry
+                .call(&format!("GET /subjects/{subject}/versions"))
+                .1
+        });
+        assert_eq!(versions, [json!([1, 1001, 1002]), json!([1])]);
+    }
 }
 
 async fn write(producer: &mut TransactionalProducer, subject: &str, id: i32) {
