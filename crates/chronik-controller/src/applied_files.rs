@@ -99,7 +99,7 @@ pub enum Author {
     Node(NodeId),
     /// `chronik apply`.
     Command,
-    /// A finished restore. It sends the [`AppliedFiles::rounds`] of its backup, and ends the wait of brokers with `chronik.apply`.
+    /// A finished restore. It sends the [`AppliedFiles::rounds`] of its backup, and then no items, which ends the wait of brokers with `chronik.apply`.
     Restore,
 }
 
@@ -129,6 +129,12 @@ impl<'a> AppliedFiles<'a> {
     #[must_use]
     pub fn exist(self) -> bool {
         !self.below(NODE).is_empty()
+    }
+
+    /// Whether a restore has recorded only a part of its backup's histories so far.
+    #[must_use]
+    pub fn are_being_restored(self) -> bool {
+        self.get(SALT).is_some() && self.get(RESTORED).is_none()
     }
 
     /// Whether one of these items has a history.
@@ -209,7 +215,7 @@ impl<'a> AppliedFiles<'a> {
         let (node, mark) = match author {
             Author::Node(node) => (node.to_string(), Some(node_key(node))),
             Author::Command => (String::new(), None),
-            Author::Restore => (String::new(), Some(RESTORED.to_owned())),
+            Author::Restore => (String::new(), items.is_empty().then(|| RESTORED.to_owned())),
         };
         let append = |(key, value)| {
             (

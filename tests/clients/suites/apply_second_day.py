@@ -115,6 +115,32 @@ def old_file(context: Context) -> None:
         assert export(team) == decided and team.produce("replaced") == KafkaError.TOPIC_AUTHORIZATION_FAILED
 
 
+@test("apply.old_file_after_restore", RECORDS, seconds_max=200, **OWN_NODES)
+def old_file_after_restore(context: Context) -> None:
+    with ExitStack() as cleanup:
+        team, store = Team(context), f"file://{context.path('store')}"
+        team.save("passwords/new", "replaced")
+        team.save("passwords/shop", "leaked")
+        team.save("cluster.yaml", FILE)
+        flags = [f"--apply={team.folder}/cluster.yaml", f"--set=chronik.remote.url={store}"]
+        nodes = team.start(cleanup, 1, *flags)
+        wait_for(nodes, '"files_applied"')
+        team.run("topic delete reports --yes --backup-wait 0s")
+        current = FILE.replace("passwords/shop", "passwords/new").replace("  reports: {partitions: 1}\n", "")
+        team.save("cluster.yaml", current)
+        reboot(nodes, '"files_applied"')
+        decided = export(team)
+        team.run("remote status --wait 2m")
+        nodes.kill(1)
+
+        nodes = team.start(cleanup, 1, *flags)
+        team.run(f"remote restore --from {store} --all")
+        wait_for(nodes, '"files_applied"')
+        team.save("cluster.yaml", FILE)
+        reboot(nodes, '"files_(applied|drifted)"')
+        assert export(team) == decided and team.produce("replaced") is None
+
+
 @test("apply.other_schema_ids", RECORDS, seconds_max=120, **OWN_NODES)
 def other_schema_ids(context: Context) -> None:
     with ExitStack() as cleanup:

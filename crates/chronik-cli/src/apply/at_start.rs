@@ -242,6 +242,11 @@ impl StartupFiles {
                     }
                     obstacle.take_if(|_| recorded.has_any(&items));
                 }
+                if recorded.are_being_restored() {
+                    obstacle = Some(
+                        "a restore has not finished; if it has failed, run it again".to_owned(),
+                    );
+                }
                 match obstacle {
                     None if is_unrecorded => return Mode::Adopt,
                     None if self.is_alone && !self.has_data && logged.is_none() => {

@@ -188,7 +188,7 @@ impl Restore<'_> {
     pub(super) async fn release_files(&self) {
         let image = MetadataImage::decode(&self.backup.catalog.image).unwrap_or_default();
         let mut rounds = AppliedFiles(&image).rounds();
-        rounds.resize_with(rounds.len().max(1), Items::new);
+        rounds.push(Items::new());
         let record = async {
             for items in rounds {
                 self.target.client.record_restore(items).await?;

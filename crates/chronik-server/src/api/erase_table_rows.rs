@@ -94,11 +94,8 @@ async fn note_erasure(context: &Context, request: &Request) -> Result<(), ApiErr
     let mut erasures = Erasures::parse(image.config(&resource, ERASURES).unwrap_or_default());
     let id = Some(request.erasure_id.to_string());
     let is_noted = erasures.0.insert(topic.name.to_string(), id.clone()) == Some(id);
-    if is_noted
-        || image
-            .running_node_without(ChronikVersion::Decisions)
-            .is_some()
-    {
+    // An older release refuses every later change of a topic with this configuration.
+    if is_noted || !image.has_level(ChronikVersion::Decisions) {
         return Ok(());
     }
     let alteration = ConfigAlteration {

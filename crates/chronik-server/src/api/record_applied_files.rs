@@ -41,7 +41,9 @@ impl Handler for RecordAppliedFiles {
 
 async fn record(context: &Context, request: &Request) -> Result<String, ApiError> {
     let node = &context.node;
-    let is_in_use = AppliedFiles(&node.image()).exist() || !node.config.text(APPLY.name).is_empty();
+    let is_in_use = AppliedFiles(&node.image()).exist()
+        || AppliedFiles(&node.image()).are_being_restored()
+        || !node.config.text(APPLY.name).is_empty();
     if request.items.is_empty() && !(request.is_restore && is_in_use) {
         return Ok(if is_in_use {
             AppliedFiles(&node.image()).salt()

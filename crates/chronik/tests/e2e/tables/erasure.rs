@@ -92,3 +92,52 @@ fn a_rebuild_leaves_out_erased_rows_also_of_another_key_version() {
     let node = Node::start_with(&dir.path().join("data"), &["--set", &url("table", &lake)]);
     assert_eq!(caught_up(&node)["rows"], 2);
 }
+
+#[test]
+fn erased_rows_return_neither_in_another_store_nor_under_another_name() {
+    let dir = data_dir();
+    let [data, store, old, new] = ["data", "store", "old", "new"].map(|name| dir.path().join(name));
+    let start = |lake| {
+        Node::start_with(
+            &data,
+            &[
+                "--set",
+                &url("table", lake),
+                "--set",
+                &url("remote", &store),
+            ],
+        )
+    };
+    let node = start(&old);
+    node.run("topic create t -p 1 -c chronik.table=append", "");
+    node.run("produce t -K :", "anna:1\nbert:1\n");
+    node.run("table erase t --key anna", "");
+    node.run("remote status --wait 60s", "");
+    node.run(
+        &format!("remote restore t --as copy --from {}", store.display()),
+        "",
+    );
+    node.run("topic alter copy -c chronik.table=append", "");
+    assert_eq!(
+        attempt(&node, "table status copy --wait 60s --json").json(0)["tables"][0]["rows"],
+        1
+    );
+    node.run("topic delete copy --yes --backup-wait 0s", "");
+    node.kill();
+
+    let node = start(&new);
+    crate::backup::until("the table asks for the list of erasures", || {
+        let status = attempt(&node, "table status");
+        (status.stdout + &status.stderr).contains("copy the folder chronik=erased/t")
+    });
+    assert!(files(&new, ".parquet").is_empty());
+    let copied = dir.path().join("copied");
+    crate::filesystem::run(
+        std::process::Command::new("cp")
+            .arg("-r")
+            .args([&old.join("chronik=erased"), &copied]),
+    );
+    std::fs::create_dir_all(&new).unwrap();
+    std::fs::rename(copied, new.join("chronik=erased")).unwrap();
+    assert_eq!(caught_up(&node)["rows"], 1);
+}
