@@ -7,7 +7,7 @@
 //! | has a log start offset beyond the first batch that it carries | refused: the leader has just read that batch |
 //! | has none, and a log start offset beyond the follower's log | ignored: if it is true, OFFSET_OUT_OF_RANGE follows |
 //! | is OFFSET_OUT_OF_RANGE, and would delete the whole log | applied once the leader has repeated it |
-//! | leaves a gap in a log that was never compacted | applied once the leader has repeated it |
+//! | leaves a gap in a log that was never compacted, or a large one beyond the high watermark | applied once the leader has repeated it |
 //!
 //! An import leaves gaps too, and no replica records that, so a gap cannot be refused for good. The leader verifies its
 //! log for the first read of a stream, and a flipped bit does not repeat. Absent: a wrong log start offset or high watermark
@@ -19,13 +19,18 @@ use chronik_types::{ErrorCode, Offset};
 
 use super::FetchAnswer;
 
+/// Compaction leaves no gap beyond the high watermark, and an import few of this size, so their repetition costs little.
+const LARGE_GAP: i64 = 1 << 16;
+
 /// What the headers of a response's batches show.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FetchedBatches {
     /// The offset after the first batch.
     pub first_end: Offset,
-    /// The first offsets that no batch has, from the follower's log end offset on; `None` in a compacted log.
+    /// The most offsets in a row that no batch has, from the follower's log end offset on.
     pub gap: Option<Range<Offset>>,
+    /// Whether the log is compacted, or was.
+    pub is_compacted: bool,
 }
 
 /// What the follower does with a response.
@@ -81,14 +86,21 @@ impl ResponseCheck {
             Some(batches) if log_start >= batches.first_end => Checked::Refuse(
                 "its log start offset would delete records that the leader has just sent",
             ),
-            Some(FetchedBatches { gap: Some(gap), .. }) if !self.confirms(gap) => Checked::Confirm,
+            Some(batches) if !self.accepts_gap(batches, answer.high_watermark) => Checked::Confirm,
             None | Some(_) => Checked::Apply(*answer),
         }
     }
 
-    fn confirms(&mut self, gap: &Range<Offset>) -> bool {
-        self.has_gaps |= self.unconfirmed_gap.replace(gap.clone()).as_ref() == Some(gap);
-        self.has_gaps
+    fn accepts_gap(&mut self, batches: &FetchedBatches, high_watermark: Option<Offset>) -> bool {
+        let Some(gap) = &batches.gap else { return true };
+        let is_large = gap.end.get().saturating_sub(gap.start.get()) >= LARGE_GAP
+            && Some(gap.end) > high_watermark;
+        if !is_large && (batches.is_compacted || self.has_gaps) {
+            return true;
+        }
+        let is_repeated = self.unconfirmed_gap.replace(gap.clone()).as_ref() == Some(gap);
+        self.has_gaps |= is_repeated;
+        is_repeated
     }
 }
 
@@ -114,6 +126,7 @@ mod tests {
         FetchedBatches {
             first_end: base.plus(10),
             gap: (base > END).then_some(END..base),
+            is_compacted: false,
         }
     }
 
@@ -152,8 +165,8 @@ mod tests {
     fn gaps_are_accepted_once_the_leader_has_repeated_one() {
         let mut check = ResponseCheck::default();
         let answer = response(ErrorCode::None, 0);
-        let applied = [FLIPPED, 1686, 1700, 1700, 1800]
+        let applied = [FLIPPED, 1686, 1700, 1700, 1800, FLIPPED]
             .map(|base| check.check(&answer, Some(&batch_at(base)), END) == Checked::Apply(answer));
-        assert_eq!(applied, [false, true, false, true, true]);
+        assert_eq!(applied, [false, true, false, true, true, false]);
     }
 }

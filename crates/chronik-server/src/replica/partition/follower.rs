@@ -470,19 +470,24 @@ enum NotAppended {
 fn describe_batches(
     records: &Bytes,
     log_end: Offset,
-    may_have_gaps: bool,
+    is_compacted: bool,
 ) -> Option<FetchedBatches> {
     let mut headers = BatchIter::new(records).map_while(Result::ok).peekable();
     let first_end = Offset::new(headers.peek()?.1.next_offset());
     let mut end = log_end;
-    let gap = headers
-        .take_while(|_| !may_have_gaps)
-        .find_map(|(_, header)| {
-            let gap = end..Offset::new(header.base_offset);
-            end = Offset::new(header.next_offset());
-            (!gap.is_empty()).then_some(gap)
-        });
-    Some(FetchedBatches { first_end, gap })
+    let gaps = headers.map(|(_, header)| {
+        let gap = end..Offset::new(header.base_offset);
+        end = Offset::new(header.next_offset());
+        gap
+    });
+    let gap = gaps
+        .filter(|gap| !gap.is_empty())
+        .max_by_key(|gap| gap.end.get().saturating_sub(gap.start.get()));
+    Some(FetchedBatches {
+        first_end,
+        gap,
+        is_compacted,
+    })
 }
 
 /// The batches before the first one of a later epoch.
