@@ -181,6 +181,8 @@ def logins(context: Context) -> None:
 
         provider.id_claims, provider.accounts["direct"] = {"groups": None}, ["guests"]
         assert office.topics(office.log_in("direct")) == ["lobby"], "the DENY of a group in UserInfo applies"
+        provider.id_claims, provider.accounts["direct"] = {"groups": ["guests"]}, ["others"]
+        assert office.topics(office.log_in("direct")) == ["lobby"], "the DENY of a group in the ID token applies"
         provider.key.private = SigningKey().private
         office.assert_login_fails(office.callback("ann"), "not in the JWKS")
         provider.key, provider.secret = SigningKey(), "rotated hunter2"

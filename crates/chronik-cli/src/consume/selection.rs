@@ -244,7 +244,7 @@ impl LazyDecoder {
             Some(Err(failure)) if Decoder::has_schema_id(record) => {
                 self.failure_note.call_once(|| {
                     note(&format!(
-                        "note: records that appear to have a schema id are printed, filtered and searched as bytes: {}",
+                        "note: records that appear to have a schema id are printed as bytes, and filters and searches read those: {}",
                         printable(&failure.message)
                     ));
                 })

@@ -51,8 +51,8 @@ pub(super) fn next_step(partitions: &[Ailing], overview: &Overview) -> Option<St
     };
     (!names.is_empty()).then(|| {
         format!(
-            "next step: the logs of {} are corrupt and offline on {}; {first}stop each of these nodes in turn, run `chronik log \
-             salvage DATA_DIR` there, and start it again",
+            "next step: the logs of {} are offline on {}; {first}stop each of these nodes in turn, run `chronik log salvage \
+             DATA_DIR` if it has logged `log_offline`, and start it again",
             some_of(&names),
             nodes(&corrupt)
         )

@@ -316,6 +316,7 @@ fn a_leader_without_room_or_without_its_log_is_as_bad_as_it_is_for_clients() {
         damaged,
         expect![[r#"
             problem: 1 partition is offline
+            note: next step: the logs of orders-0 are offline on node 1; stop each of these nodes in turn, run `chronik log salvage DATA_DIR` if it has logged `log_offline`, and start it again
             note: topics with replication factor 1, unavailable if that broker is down: orders; add replicas with kafka-reassign-partitions
             orders-0: offline: node 1 cannot use its log
         "#]],

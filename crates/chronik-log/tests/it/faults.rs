@@ -117,7 +117,7 @@ async fn a_journal_file_whose_sync_failed_in_a_start_survives_a_later_power_cut(
     for checkpoints in 1..=4 {
         let world = SimWorld::new();
         let options = LogManagerOptions {
-            checkpoint_bytes: 4096,
+            checkpoint_bytes: 128 << 10,
             journal_file_bytes: 64 << 10,
             ..crate::support::options()
         };
@@ -147,8 +147,10 @@ async fn a_journal_file_whose_sync_failed_in_a_start_survives_a_later_power_cut(
             .get(key("t", 0).topic_id, key("t", 0).partition)
             .unwrap();
         for _ in 0..checkpoints {
-            write(&log, 3, &[7; 5000]);
-            manager.flush().await;
+            for _ in 0..10 {
+                write(&log, 3, &[7; 5000]);
+                manager.flush().await;
+            }
             tokio::time::sleep(std::time::Duration::from_secs(3)).await;
         }
         manager.abort().await;
@@ -157,7 +159,7 @@ async fn a_journal_file_whose_sync_failed_in_a_start_survives_a_later_power_cut(
         let log = manager
             .get(key("t", 0).topic_id, key("t", 0).partition)
             .unwrap();
-        assert_eq!(log.offsets().log_end, Offset::new(3 * checkpoints));
+        assert_eq!(log.offsets().log_end, Offset::new(30 * checkpoints));
     }
 }
 

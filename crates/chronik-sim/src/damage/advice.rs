@@ -52,7 +52,7 @@ pub(super) fn salvage_offline_logs(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuc
         let notes = notes.map_err(|error| Stuck(format!("the status fails: {error}")))?;
         let is_named = |note: &String| {
             let named = note
-                .split_once("are corrupt and offline on ")
+                .split_once("are offline on ")
                 .and_then(|(_, rest)| rest.split(';').next());
             named.is_some_and(|named| named.contains(&format!("node {node}")))
         };

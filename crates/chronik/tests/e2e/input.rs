@@ -187,3 +187,25 @@ fn producing_to_a_new_topic_with_a_similar_name_prints_a_note() {
         "second\nthird\n"
     );
 }
+
+#[test]
+fn small_records_fit_a_topic_whose_limit_is_below_the_batch_size() {
+    let dir = data_dir();
+    let node = Node::start(dir.path());
+    node.run(
+        "topic create t --partitions 1 -c max.message.bytes=100000",
+        "",
+    );
+    let lines: String = (0..20_000)
+        .map(|number| format!("{number:0130}\n"))
+        .collect();
+    let file = dir.path().join("lines");
+    std::fs::write(&file, &lines).unwrap();
+    let mut produce = std::process::Command::new(crate::node::BINARY);
+    crate::filesystem::run(
+        produce
+            .args(["produce", "t", "-b", &node.kafka])
+            .stdin(std::fs::File::open(file).unwrap()),
+    );
+    assert!(node.run("consume t --from-beginning -e", "") == lines);
+}

@@ -47,6 +47,7 @@ mod sasl;
 mod schema_commands;
 mod secured_commands;
 mod share_commands;
+mod shortages;
 mod sick_disk;
 mod small_volumes;
 mod stalls;

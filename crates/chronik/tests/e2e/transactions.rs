@@ -1,5 +1,6 @@
 //! Transactions on one node: what consumers read, and Kafka's errors for misuse.
 
+mod damage;
 mod describe;
 mod misuse;
 

@@ -7,7 +7,9 @@ use chronik_client::Client;
 use chronik_protocol::BatchIter;
 
 use super::{NOBODY, commit, committed, connect, start};
-use crate::node::data_dir;
+use crate::backup::until;
+use crate::mistakes::spoil;
+use crate::node::{Node, data_dir};
 use crate::wire::create_topic;
 
 /// What group "a" has committed: it is kept in partition 47 of 50, and "b" in the next.
@@ -64,6 +66,40 @@ async fn a_damaged_commit_is_passed_over_and_the_one_before_counts_again() {
     let node = start(&dir);
     let connection = connect(&node).await;
     assert_eq!(committed(&connection, "a", "t").await, 200);
+}
+
+#[tokio::test]
+async fn a_wrong_bit_costs_one_of_80_groups_its_offset_before_and_after_the_salvage() {
+    let dir = data_dir();
+    let start = || Node::start_with(dir.path(), &["--set", "offsets.topic.num.partitions=1"]);
+    let groups: Vec<_> = (0..80).map(|number| format!("group-{number:02}")).collect();
+    let node = start();
+    let connection = connect(&node).await;
+    create_topic(&connection, "t", &[]).await;
+    for group in &groups {
+        assert_eq!(commit(&connection, group, NOBODY, "t", 7).await, "NONE");
+    }
+    assert_eq!(node.terminate(), Some(0));
+    spoil(&dir.path().join("__consumer_offsets-0"), "group-40");
+
+    let node = start();
+    let connection = connect(&node).await;
+    for is_salvaged in [false, true] {
+        if is_salvaged {
+            node.run("topic salvage --yes", "");
+            until("the coordinator loads its log again", || {
+                node.metric("chronik_group_damaged_parts") == 0.0
+            });
+        }
+        for group in &groups {
+            let expected = if group == "group-40" { -1 } else { 7 };
+            assert_eq!(
+                committed(&connection, group, "t").await,
+                expected,
+                "{group}"
+            );
+        }
+    }
 }
 
 #[tokio::test]

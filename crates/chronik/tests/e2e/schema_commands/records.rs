@@ -78,6 +78,26 @@ fn values_stay_exact_in_output_filters_and_copies() {
 }
 
 #[test]
+fn a_pipe_gets_the_bytes_of_the_records_that_a_terminal_shows() {
+    let site = with_orders();
+    let second = site.ok("consume t -p 0 -o 1");
+    assert!(second.starts_with('\0'));
+    for selection in [
+        "--filter id=9007199254740993",
+        "--filter not\tid=9007199254740992",
+        "--search 567890.01",
+    ] {
+        assert_eq!(
+            site.ok(&format!("consume t --from-beginning {selection}")),
+            second,
+            "{selection}"
+        );
+    }
+    let csv = site.ok("consume t --last 1 --csv --columns id");
+    assert!(csv.contains(",9007199254740993"), "{csv}");
+}
+
+#[test]
 fn what_cannot_be_decoded_is_printed_as_bytes_with_the_reason() {
     let site = with_orders();
     let lines = r#"{"value_base64":"AAAAAGMC"} {"value_base64":"AAAAAAH/"} {"value":"plain"} {}"#;

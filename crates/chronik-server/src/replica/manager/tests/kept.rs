@@ -52,11 +52,11 @@ async fn a_damaged_log_is_set_aside_when_its_partition_moves_away() {
     let dir = tempfile::tempdir().unwrap();
     let manager = with_damaged_log(dir.path()).await;
     let mut image = MetadataImage::default();
-    let unclean = PartitionRegistration {
-        unclean_epoch: Some(LeaderEpoch::new(1)),
+    let leaderless = PartitionRegistration {
+        leader: None,
         ..led_by_other_in(1, &[NODE, OTHER])
     };
-    let held = registered(&manager, &mut image, unclean).await;
+    let held = registered(&manager, &mut image, leaderless).await;
     assert!(held.log.is_offline(), "nobody else may have what is left");
     let left = moved_away(&manager, &mut image, held.key(), dir.path()).await;
     assert_eq!(left, (false, 1));
@@ -98,8 +98,8 @@ async fn a_log_that_has_what_its_leader_lacks_is_set_aside_when_its_partition_mo
 }
 
 #[tokio::test]
-async fn a_damaged_log_from_before_does_not_stop_a_partition_that_comes_back() {
-    for (adding, is_offline, kept) in [(vec![], true, 0), (vec![NODE], false, 1)] {
+async fn after_an_unclean_election_a_damaged_log_is_set_aside_and_replicated_again() {
+    for adding in [vec![], vec![NODE]] {
         let dir = tempfile::tempdir().unwrap();
         let manager = with_damaged_log(dir.path()).await;
         let unclean = PartitionRegistration {
@@ -108,8 +108,8 @@ async fn a_damaged_log_from_before_does_not_stop_a_partition_that_comes_back() {
             ..led_by_other_in(1, &[NODE, OTHER])
         };
         let held = registered(&manager, &mut MetadataImage::default(), unclean).await;
-        assert_eq!(held.log.is_offline(), is_offline);
-        assert_eq!(set_aside(dir.path()), kept);
+        assert!(!held.log.is_offline());
+        assert_eq!(set_aside(dir.path()), 1);
     }
 }
 

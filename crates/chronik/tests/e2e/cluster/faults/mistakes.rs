@@ -114,10 +114,19 @@ async fn an_older_copy_forks_nothing_while_the_node_with_the_newest_entries_runs
 
 #[tokio::test]
 async fn two_of_three_nodes_that_died_together_serve_every_partition() {
+    two_of_three_return("").await;
+}
+
+#[tokio::test]
+async fn with_long_sessions_two_of_three_nodes_that_died_together_serve_every_partition() {
+    two_of_three_return("broker.session.timeout.ms = 18000\n").await;
+}
+
+async fn two_of_three_return(settings: &str) {
     if !kcat::is_installed("two of three return") {
         return;
     }
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::start_with(settings);
     let topics = ["two", "one"];
     cluster
         .node(1)

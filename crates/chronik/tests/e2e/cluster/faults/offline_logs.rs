@@ -1,0 +1,87 @@
+//! The logs of several replicas lose their end, and an operator follows the status until writes work again.
+
+use super::super::status::{json, status};
+use super::super::{Cluster, Told, in_time, pause};
+use super::impatient;
+use crate::kcat;
+use crate::sick_disk::{cut, files, log_command};
+
+/// Stops all nodes, the leader last. Starts them with the logs of that many of the last ones cut to 55 of 100 records.
+async fn with_offline_logs(count: usize) -> Cluster {
+    let mut cluster = Cluster::start_with(&impatient());
+    cluster.node(1).run("topic create t --partitions 1", "");
+    kcat::produce(&cluster.nodes.bootstrap(), "t", 0..100, 1);
+    let leader = cluster.preferred_leader("t").await;
+    let [first, second] = cluster.others(leader);
+    let order = [first, second, leader];
+    order.into_iter().for_each(|id| cluster.stop(id));
+    for id in &order[3 - count..] {
+        let segment = &files(&cluster.data_dir(*id).join("t-0"), "log")[0];
+        cut(segment, segment.metadata().unwrap().len() * 111 / 200);
+    }
+    cluster.start_all();
+    cluster
+}
+
+async fn follow_the_status(cluster: &mut Cluster) {
+    let healthy = async {
+        loop {
+            let told = json(&status(&cluster.nodes.bootstrap(), &["--json"]));
+            if told["healthy"] == true {
+                break;
+            }
+            let notes = told["notes"].to_string();
+            if let Some((_, rest)) = notes.split_once("are offline on ") {
+                let named = rest.split(';').next().unwrap();
+                for id in (1..=3).filter(|id| named.contains(&format!("node {id}"))) {
+                    cluster.stop(id);
+                    assert_eq!(log_command("salvage", &cluster.data_dir(id)).0, 0);
+                    cluster.restart(id);
+                }
+            } else if told.to_string().contains("elect-leaders --unclean") {
+                cluster
+                    .node(1)
+                    .command(&["cluster", "elect-leaders", "--unclean"]);
+            }
+            pause().await;
+        }
+    };
+    in_time("a healthy cluster", healthy).await;
+}
+
+#[tokio::test]
+async fn the_only_intact_replica_takes_over_with_all_records() {
+    if !kcat::is_installed("two offline logs") {
+        return;
+    }
+    let mut cluster = with_offline_logs(2).await;
+    follow_the_status(&mut cluster).await;
+    kcat::produce(&cluster.nodes.bootstrap(), "t", 100..110, 1);
+    kcat::assert_holds(&cluster.nodes.bootstrap(), "t", 0..110);
+}
+
+#[tokio::test]
+async fn without_an_intact_replica_no_election_succeeds_and_the_advice_leads_to_writes() {
+    if !kcat::is_installed("three offline logs") {
+        return;
+    }
+    let mut cluster = with_offline_logs(3).await;
+    let is_leaderless = |told: &Told| {
+        told.partitions
+            .values()
+            .all(|partition| partition.leader < 0)
+    };
+    cluster
+        .until_all_tell(&[1, 2, 3], &["t"], is_leaderless)
+        .await;
+    let (code, said) = cluster
+        .node(1)
+        .command(&["cluster", "elect-leaders", "--unclean"]);
+    assert!(
+        code == Some(1) && said.contains("chronik log salvage"),
+        "{said}"
+    );
+    follow_the_status(&mut cluster).await;
+    kcat::produce(&cluster.nodes.bootstrap(), "t", 55..65, 1);
+    kcat::assert_holds(&cluster.nodes.bootstrap(), "t", 0..65);
+}
