@@ -79,7 +79,9 @@ class Load:
     def update(self) -> None:
         def delivered(error: object, message: object) -> None:
             assert error is None, error
-            self.updates[message.offset()] = (message.key(), message.value())
+            # librdkafka has no offset for a batch that only the response to a later one has confirmed.
+            assert message.offset() in (None, len(self.updates)), message.offset()
+            self.updates[len(self.updates)] = (message.key(), message.value())
 
         producer, number = Producer(self.config | {"enable.idempotence": True}), 0
         while not self.stops.wait(0.01):
