@@ -19,6 +19,15 @@ env:
 
 jobs:
   gate:
+    name: ${{ matrix.tier }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - tier: gate
+            command: bash .ci/run
+          - tier: slow
+            command: cargo xtask verify --only setup --only build --only slow
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
@@ -27,12 +36,14 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy --component rustfmt
       - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.tier }}
       - name: Install micromamba, with which the tests get MinIO
         run: |
           conda create --yes --quiet --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
           sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
       # As root, because the tests of disks mount volumes.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" bash .ci/run
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" ${{ matrix.command }}
       # The cache action prunes the files that it does not know, which would leave the tools half installed.
       - name: Leave only cargo's output for the cache
         run: |
@@ -41,5 +52,5 @@ jobs:
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: logs
+          name: logs-${{ matrix.tier }}
           path: target/verify/*.log

@@ -2,7 +2,8 @@
 """Runs the client tests against a running broker.
 
     run.py --bootstrap HOST:PORT [--kafka-libs DIR] [--data-dir DIR] [--work DIR] [--only NAME]... [--jobs N]
-           [--cluster | --single-node-only] [--short] [--record] [--secured JSON] [--registry URL --chronik PATH]
+           [--cluster | --single-node-only] [--short] [--tier gate|slow] [--record] [--secured JSON]
+           [--registry URL --chronik PATH]
     run.py --list | --write-table
 
 A test whose needs the broker does not advertise (ApiVersions) is skipped by name, so it turns itself
@@ -37,6 +38,7 @@ def main():
     parser.add_argument("--cluster", action="store_true", help="there are three brokers, not one: choose the tests by that")
     parser.add_argument("--single-node-only", action="store_true", help="only the tests that cannot run on three brokers")
     parser.add_argument("--short", action="store_true", help="leave out the long tests")
+    parser.add_argument("--tier", choices=["gate", "slow"], help="only the tests outside tests/slow-tests.txt, or in it")
     parser.add_argument("--record", action="store_true", help="write the expected text of transcripts")
     parser.add_argument("--secured", help="run the tests of TLS and SASL, with these listeners and credentials")
     parser.add_argument("--registry", help="the URL of the broker's schema registry")
@@ -47,11 +49,15 @@ def main():
     if args.write_table:
         suites.compatibility.write_table()
         return 0
+    slow = slow_tests()
+    if unknown := sorted(slow - harness.TESTS.keys()):
+        parser.error(f"tests/slow-tests.txt lists tests that do not exist: {', '.join(unknown)}")
     chosen = [test for test in harness.TESTS.values()
               if test.alone in (None, not args.cluster)
               and (args.list or test.secured == bool(args.secured))
               and (test.alone or not args.single_node_only)
               and not (test.long and args.short)
+              and args.tier in (None, "slow" if test.name in slow else "gate")
               and (not args.only or any(test.name.startswith(name) for name in args.only))]
     if args.list:
         for test in chosen:
@@ -62,6 +68,12 @@ def main():
     context = harness.Context(args.bootstrap, args.kafka_libs, args.work or tempfile.mkdtemp(), args.data_dir, args.record,
                               args.secured, args.registry, args.chronik)
     return run_all(context, chosen, args.jobs)
+
+
+def slow_tests() -> set[str]:
+    """The client tests of the slow tier; the names with `::` are end-to-end tests."""
+    with open(os.path.join(sys.path[0], "..", "slow-tests.txt")) as file:
+        return {line for line in file.read().splitlines() if line and not line.startswith("#") and "::" not in line}
 
 
 def run_all(context, chosen, jobs):

@@ -12,6 +12,7 @@ use crate::process::{
 };
 use crate::rdkafka;
 use crate::setup;
+use crate::slow_tests::Tier;
 use chronik_testkit::{Addresses, Cluster, Launcher, Node, Reserved};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -103,6 +104,7 @@ pub(crate) struct Options {
     pub(crate) single_node_only: bool,
     /// Whether to leave out the long tests, as the gate does.
     pub(crate) is_short: bool,
+    pub(crate) tier: Tier,
     /// For each run of the drivers.
     pub(crate) deadline: Duration,
 }
@@ -127,6 +129,7 @@ pub(crate) fn run_shown(
         record,
         single_node_only: false,
         is_short: false,
+        tier: Tier::Both,
         deadline: ALL_DRIVERS_MAX,
     };
     let result = run(&options, &log);
@@ -356,6 +359,11 @@ fn drive_python(
     if options.is_short {
         drivers.arg("--short");
     }
+    drivers.args(match options.tier {
+        Tier::Gate => Some("--tier=gate"),
+        Tier::Slow => Some("--tier=slow"),
+        Tier::Both => None,
+    });
     if let Some(secured) = secured {
         drivers.args(["--secured", secured]);
     }

@@ -17,6 +17,7 @@ mod platforms;
 mod process;
 mod rdkafka;
 mod setup;
+mod slow_tests;
 mod tidy;
 mod verify;
 

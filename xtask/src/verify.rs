@@ -106,6 +106,9 @@ pub(crate) struct Args {
     /// Add two seeds of every simulation scenario
     #[arg(long, requires = "quick")]
     seeds: bool,
+    /// Leave out the tests of `cargo xtask test`, which has just run them
+    #[arg(long, conflicts_with = "quick")]
+    skip_core_tests: bool,
     /// Print the stages and run none
     #[arg(long)]
     list: bool,
@@ -207,6 +210,7 @@ fn run_stage(stage: &Stage, args: &Args) -> (Counts, Result<(), String>) {
         deadline: Duration::from_secs(stage.minutes_max * 60),
         against_kafka: args.against_kafka,
         is_full: args.full,
+        skips_core_tests: args.skip_core_tests,
         since: args.since.clone(),
     };
     let _ = std::fs::remove_file(&log);

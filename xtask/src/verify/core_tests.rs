@@ -5,8 +5,8 @@
 
 use std::process::Command;
 
-use super::stages::{BUILD_MINUTES_MAX, Run, Stage, all, for_tests};
-use crate::process::{cargo, output};
+use super::stages::{BUILD_MINUTES_MAX, Run, Stage, all, end_to_end_tests, for_tests};
+use crate::process::{cargo, on_tested, output};
 
 pub(super) const STAGES: &[Stage] = &[
     Stage {
@@ -90,9 +90,44 @@ fn build(run: &Run) -> Result<(), String> {
 }
 
 fn features(run: &Run) -> Result<(), String> {
-    let names = output(&mut tests(&[END_TO_END, &["--", "--list"]].concat()))?;
+    let names = end_to_end_tests()?;
     if let Some(filter) = FEATURES.iter().find(|filter| !names.contains(**filter)) {
         return Err(format!("no end-to-end test matches {filter}"));
     }
     run.cargo(tests(&[END_TO_END, &["--"], FEATURES].concat()))
+}
+
+/// The names of the tests that these stages run, except those that another test binary has too.
+pub(super) fn names() -> Result<Vec<String>, String> {
+    let mut own = String::new();
+    for (selection, filters) in [
+        (INTEGRATION_TESTS, &[][..]),
+        (UNIT_TESTS, &[]),
+        (END_TO_END, FEATURES),
+    ] {
+        own += &output(&mut tests(
+            &[selection, &["--", "--list"], filters].concat(),
+        ))?;
+    }
+    let everything = output(on_tested(["test", "--tests"]).args(["--", "--list"]))?;
+    Ok(unique_among(&own, &everything))
+}
+
+fn unique_among(own: &str, everything: &str) -> Vec<String> {
+    let count = |listing: &str, line: &str| listing.lines().filter(|other| *other == line).count();
+    let unique = own
+        .lines()
+        .filter(|line| count(own, line) == count(everything, line));
+    unique
+        .filter_map(|line| Some(line.strip_suffix(": test")?.to_owned()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_name_that_another_test_binary_has_too_is_not_left_out() {
+        let own = "a: test\nb: test\n\n2 tests, 0 benchmarks\n";
+        assert_eq!(super::unique_among(own, &format!("b: test\n{own}")), ["a"]);
+    }
 }

@@ -1,11 +1,12 @@
 //! The stages of `cargo xtask verify`: what each runs, and which stages it waits for.
 
-use super::{changed, messages};
+use super::{changed, core_tests, messages};
 use crate::clients::{self, Broker};
 use crate::process::{
     PACKAGES, build_tested, cargo, cargo_in_background, command, in_ci, installed, on_simulator,
-    on_tested, run_logged,
+    on_tested, output, run_logged,
 };
+use crate::slow_tests::{self, Tier};
 use crate::{accept, chaos, codegen, console, dist, fuzz, lint, platforms, rdkafka, setup, tidy};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -110,7 +111,7 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "test",
-        about: "unit, property, vector and process tests",
+        about: "unit, property, vector and process tests, except the slow ones",
         after: &["setup", "build", "simbuild"],
         is_long: false,
         minutes_max: 35,
@@ -122,7 +123,7 @@ pub(super) const STAGES: &[Stage] = &[
         after: &["setup", "build", "test"],
         is_long: false,
         minutes_max: CLIENTS_MINUTES_MAX,
-        run: |run| clients(run, true),
+        run: |run| clients(run, true, Tier::Gate),
     },
     Stage {
         name: "clients",
@@ -130,7 +131,13 @@ pub(super) const STAGES: &[Stage] = &[
         after: &["setup", "build", "test"],
         is_long: false,
         minutes_max: CLIENTS_MINUTES_MAX,
-        run: |run| clients(run, false),
+        run: |run| {
+            clients(
+                run,
+                false,
+                if run.is_full { Tier::Both } else { Tier::Gate },
+            )
+        },
     },
     Stage {
         name: "crash",
@@ -164,6 +171,16 @@ pub(super) const STAGES: &[Stage] = &[
         is_long: false,
         minutes_max: 25,
         run: clippy,
+    },
+    Stage {
+        name: "slow",
+        about: "the end-to-end and client tests of tests/slow-tests.txt",
+        after: &[
+            "setup", "build", "test", "cluster", "clients", "crash", "chaos",
+        ],
+        is_long: true,
+        minutes_max: 35,
+        run: slow,
     },
     Stage {
         name: "doc",
@@ -202,7 +219,7 @@ pub(super) const STAGES: &[Stage] = &[
         name: "transactions",
         about: "exactly once under faults: three client libraries, Kafka Streams and Connect",
         after: &[
-            "setup", "build", "test", "cluster", "clients", "crash", "chaos",
+            "setup", "build", "test", "cluster", "clients", "crash", "chaos", "slow",
         ],
         is_long: true,
         minutes_max: 35,
@@ -212,7 +229,7 @@ pub(super) const STAGES: &[Stage] = &[
         name: "console",
         about: "the console in headless Chromium, against three nodes",
         after: &[
-            "setup", "lint", "build", "test", "cluster", "clients", "crash", "chaos",
+            "setup", "lint", "build", "test", "cluster", "clients", "crash", "chaos", "slow",
         ],
         is_long: true,
         minutes_max: 20,
@@ -374,6 +391,8 @@ pub(super) struct Run {
     pub(super) deadline: Duration,
     pub(super) against_kafka: bool,
     pub(super) is_full: bool,
+    /// Whether to leave out the tests of `cargo xtask test`.
+    pub(super) skips_core_tests: bool,
     /// The commit that `--quick` compares with.
     pub(super) since: Option<String>,
 }
@@ -539,9 +558,37 @@ pub(super) fn for_tests(mut command: Command) -> Command {
 }
 
 fn test(run: &Run) -> Result<(), String> {
+    let mut tests = for_tests(on_tested(["test", "--no-fail-fast"]));
+    tests.args(["--", "--exact"]);
+    let mut skipped: Vec<_> = slow_tests::end_to_end().map(str::to_owned).collect();
+    if run.skips_core_tests {
+        skipped.extend(core_tests::names()?);
+    }
+    tests.args(skipped.iter().map(|name| format!("--skip={name}")));
     all([
-        run.cargo(for_tests(on_tested(["test", "--no-fail-fast"]))),
+        end_to_end_tests().and_then(|listing| slow_tests::check_names(&listing)),
+        run.cargo(tests),
         rdkafka_tests("--no-fail-fast").and_then(|test| run.cargo(test)),
+    ])
+}
+
+/// What the binary of the end-to-end tests prints for `--list`.
+pub(super) fn end_to_end_tests() -> Result<String, String> {
+    output(&mut cargo(["t", "--locked", "--test=e2e", "--", "--list"]))
+}
+
+fn slow(run: &Run) -> Result<(), String> {
+    let mut tests = for_tests(cargo(["t", "--locked", "--test=e2e", "--", "--exact"]));
+    tests.args(slow_tests::end_to_end());
+    all([
+        run.cargo(tests),
+        clients(run, true, Tier::Slow),
+        // With `--full`, the stage `clients` has these.
+        if run.is_full {
+            Ok(())
+        } else {
+            clients(run, false, Tier::Slow)
+        },
     ])
 }
 
@@ -628,7 +675,7 @@ fn xfs(run: &Run) -> Result<(), String> {
     ])
 }
 
-fn clients(run: &Run, cluster: bool) -> Result<(), String> {
+fn clients(run: &Run, cluster: bool, tier: Tier) -> Result<(), String> {
     let options = clients::Options {
         broker: Broker::started(run.against_kafka, cluster),
         only: Vec::new(),
@@ -636,6 +683,7 @@ fn clients(run: &Run, cluster: bool) -> Result<(), String> {
         // The others have just run against three nodes.
         single_node_only: !cluster && !run.is_full,
         is_short: !run.is_full,
+        tier,
         deadline: match run.is_full {
             true => clients::ALL_DRIVERS_MAX,
             false => run.deadline,
