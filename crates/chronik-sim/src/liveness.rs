@@ -86,7 +86,7 @@ pub fn run(seed: u64, level: Level) -> Report {
 }
 
 /// A third of the packets from one node to the controller are lost for 2 s in every 5, after that node was cut off for a
-/// while. Fails in some seeds: the node returns although the fault goes on, and is fenced again.
+/// while. Fails in most seeds, as in 1 and 2: the node returns although the fault goes on, and is fenced again.
 #[must_use]
 pub fn intermittent_loss(seed: u64, level: Level) -> Report {
     steered::run_long(steered::with_defaults(seed), 3, level, |nodes| {

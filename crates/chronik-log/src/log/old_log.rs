@@ -24,7 +24,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use chronik_io::ExitCode;
-use chronik_io::fs::{OpenMode, read_up_to};
+use chronik_io::fs::{DESCRIPTOR_RETRY, OpenMode, read_up_to};
 use chronik_io::task::{blocking, detached};
 use chronik_types::{LeaderEpoch, Offset, TopicName};
 use tokio::sync::oneshot;
@@ -271,16 +271,19 @@ impl PartitionLog {
             self.exit(&error.to_string()).await;
         }
         self.sync_root().await;
-        let log = Arc::clone(self);
-        match blocking(move || log.load(journaled)).await {
-            Ok(()) => Ok(()),
-            Err(_) if self.is_deleted() => Err(LogError::NotFound),
-            Err(reason) => self.exit(&reason).await,
+        loop {
+            let (log, journaled) = (Arc::clone(self), journaled.clone());
+            match blocking(move || log.load(journaled)).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => tokio::time::sleep(DESCRIPTOR_RETRY).await,
+                Err(_) if self.is_deleted() => return Err(LogError::NotFound),
+                Err(reason) => self.exit(&reason).await,
+            }
         }
     }
 
-    /// Reads the directory as a start would, and goes on with that state.
-    fn load(self: &Arc<Self>, journaled: JournalState) -> Result<(), String> {
+    /// Reads the directory as a start would, and goes on with that state. False if the node lacks a file descriptor for that.
+    fn load(self: &Arc<Self>, journaled: JournalState) -> Result<bool, String> {
         let mut traced = Traced::new(journaled.name.clone(), journaled.class);
         traced.state = Some(journaled);
         let loaded = Self::recover(
@@ -290,6 +293,9 @@ impl PartitionLog {
             &|_| unreachable!("a log without operations reads nothing from the journal"),
             &mut |_, _| Ok(()),
         );
+        if matches!(&loaded, Err(Failed::File(error)) if error.lacks_descriptor()) {
+            return Ok(false);
+        }
         let loaded = loaded.map_err(|failed| match failed {
             Failed::File(error) => error.to_string(),
             Failed::Lost(loss) => format!("the old log of {} is corrupt: {loss}", self.dir_name),
@@ -305,7 +311,7 @@ impl PartitionLog {
         // The file means nothing in this directory.
         let _ = self.remove_if_there(FILE);
         self.shared.cleaner.add_candidate(self.id(), self);
-        Ok(())
+        Ok(true)
     }
 
     /// The directory has another name now, and an old log exists. Ends a compaction that is under way.

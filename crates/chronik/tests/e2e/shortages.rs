@@ -80,11 +80,15 @@ async fn a_time_without_any_descriptor_is_waited_out() {
     };
     node.run("topic create t --partitions 40 -c retention.ms=-1", "");
     let connection = Connection::connect(&node.kafka).await.unwrap();
-    let mut acknowledged = backfill(&connection, 40, 400).await;
+    let mut acknowledged = 0;
+    for days_ago in [24, 16, 8] {
+        acknowledged += backfill(&connection, 40, days_ago).await;
+    }
     limit("3");
     let writes = async {
-        for round in (0..20).rev() {
-            acknowledged += backfill(&connection, 40, 8 + round * 8).await;
+        // These begin no segment, and are enough for a checkpoint.
+        for _ in 0..20 {
+            acknowledged += backfill(&connection, 40, 8).await;
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         }
     };
