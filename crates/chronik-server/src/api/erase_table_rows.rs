@@ -87,7 +87,7 @@ fn erase(context: &Context, request: &Request) -> Result<Response, ApiError> {
 /// Keeps a table in another store or under another name from bringing the rows back.
 async fn note_erasure(context: &Context, request: &Request) -> Result<(), ApiError> {
     let image = context.node.image();
-    let Some(topic) = image.topic(&request.topic) else {
+    let Some(topic) = context.deletable_topic(&image, &request.topic) else {
         return Ok(());
     };
     let resource = ConfigResource::Topic(topic.name.clone());
