@@ -45,7 +45,7 @@ use std::time::Duration;
 use chronik_io::Env;
 use chronik_io::sync::Mutex;
 use chronik_io::task::spawn_owner;
-use chronik_types::{BrokerEpoch, Durability, PartitionId, TopicId};
+use chronik_types::{BrokerEpoch, Durability, Offset, PartitionId, TopicId};
 use tokio::task::JoinHandle;
 
 use crate::codec_pool::CodecPool;
@@ -120,8 +120,8 @@ pub struct RecoveryReport {
     pub hole: Option<JournalHole>,
     /// Partition directories the journal does not know. They are left alone.
     pub strays: Vec<String>,
-    /// The logs that were taken from their own files; see [`LogManagerOptions::salvages`].
-    pub salvaged: Vec<PartitionKey>,
+    /// The logs that were taken from their own files, each with the start offset that the journal had; see [`LogManagerOptions::salvages`].
+    pub salvaged: BTreeMap<PartitionKey, Offset>,
     /// Whether the filesystem is case-insensitive.
     pub ignores_case: bool,
 }

@@ -92,7 +92,7 @@ async fn salvage(dir: &Path) -> Result<Report, String> {
     logs.close_with_broker_epoch(broker_epoch)
         .await
         .map_err(|error| error.to_string())?;
-    let salvaged = report.salvaged.iter().filter_map(|key| {
+    let salvaged = report.salvaged.keys().filter_map(|key| {
         let offsets = logs
             .get(key.topic_id, key.partition)
             .filter(|log| !log.is_offline())?

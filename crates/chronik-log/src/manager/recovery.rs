@@ -20,7 +20,7 @@ use bytes::Bytes;
 use chronik_io::fs::{File, OpenMode, ignores_case, remove_obsolete};
 use chronik_io::sync::Mutex;
 use chronik_io::task::map_in_parallel;
-use chronik_types::TopicName;
+use chronik_types::{Offset, TopicName};
 
 use super::{Progress, RecoveryReport, SalvagedLogs, housekeeper};
 use crate::error::{FileError, OpenError, unless_out_of_space};
@@ -77,7 +77,7 @@ pub(super) async fn recover(
         let salvaged = report
             .salvaged
             .iter()
-            .map(|key| (key.topic_id, key.partition));
+            .map(|(key, log_start)| (key.topic_id, key.partition, *log_start));
         SalvagedLogs::of(&shared.layout.root)
             .add(&*disk, salvaged)
             .await?;
@@ -391,7 +391,7 @@ struct RecoveredLogs {
     /// Includes the offline ones.
     logs: Vec<Arc<PartitionLog>>,
     offline: Vec<(PartitionKey, Loss)>,
-    salvaged: Vec<PartitionKey>,
+    salvaged: BTreeMap<PartitionKey, Offset>,
     appends_redone: u64,
 }
 
@@ -404,7 +404,9 @@ fn recover_logs(
     fresh: &Mutex<Fresh>,
 ) -> Result<RecoveredLogs, FileError> {
     let threads = shared.options.recovery_threads;
-    let salvaged = Mutex::new(BTreeSet::new());
+    let salvaged = Mutex::new(BTreeMap::new());
+    let is_journal_intact =
+        scanned.lost_end.is_none() && scanned.hole.is_none() && !scanned.live.is_empty();
     let outcomes = map_in_parallel(found, threads, |(id, found, loss)| {
         let key = PartitionKey {
             topic: found.state.name.clone(),
@@ -420,8 +422,8 @@ fn recover_logs(
             Err(Failed::Lost(loss))
                 if shared.options.salvages && !matches!(loss, Loss::SharedDirectory(_)) =>
             {
-                salvaged.lock().insert(key.clone());
-                let found = found.salvaged(&files_of(shared, &key)?);
+                salvaged.lock().insert(key.clone(), found.log_start);
+                let found = found.salvaged(&files_of(shared, &key)?, is_journal_intact);
                 recover_log(shared, &key, &found, scanned, fresh, *id)
             }
             outcome => outcome,
@@ -456,7 +458,7 @@ fn recover_logs(
     Ok(RecoveredLogs {
         logs: recovered_logs,
         offline,
-        salvaged: salvaged.into_inner().into_iter().collect(),
+        salvaged: salvaged.into_inner(),
         appends_redone,
     })
 }

@@ -2,20 +2,23 @@
 //! completes them from the backup, and removes the file.
 //!
 //! ```text
-//! 0                        the version
-//! <topic id> <partition>   one line for each log
+//! 0                                           the version
+//! <topic id> <partition> <log start offset>   one line for each log, with its start before the salvage
 //! ```
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use chronik_io::fs::{Disk, OpenMode, read_up_to};
-use chronik_types::{PartitionId, TopicId};
+use chronik_types::{Offset, PartitionId, TopicId};
 
 use crate::error::FileError;
 use crate::index::open_if_there;
 
 const FILE_NAME: &str = "salvaged-logs";
+
+/// A log, and its start offset before the salvage.
+type ListedLog = (TopicId, PartitionId, Offset);
 
 /// The list of a data directory.
 #[derive(Debug)]
@@ -39,7 +42,7 @@ impl SalvagedLogs {
     }
 
     /// `None` without the file.
-    pub fn read(&self, disk: &dyn Disk) -> Result<Option<Vec<(TopicId, PartitionId)>>, FileError> {
+    pub fn read(&self, disk: &dyn Disk) -> Result<Option<Vec<ListedLog>>, FileError> {
         let path = self.path();
         let Some(file) = open_if_there(disk, &path, OpenMode::Read)? else {
             return Ok(None);
@@ -55,15 +58,15 @@ impl SalvagedLogs {
     pub(super) async fn add(
         &self,
         disk: &dyn Disk,
-        logs: impl Iterator<Item = (TopicId, PartitionId)>,
+        logs: impl Iterator<Item = ListedLog>,
     ) -> Result<(), FileError> {
         let mut all = self.read(disk)?.unwrap_or_default();
         all.extend(logs);
         all.sort_unstable();
-        all.dedup();
+        all.dedup_by_key(|(topic, partition, _)| (*topic, *partition));
         let lines: Vec<_> = all
             .iter()
-            .map(|(topic, partition)| format!("{topic} {partition}\n"))
+            .map(|(topic, partition, start)| format!("{topic} {partition} {start}\n"))
             .collect();
         let path = self.path();
         let failed = |e| FileError::new("write", &path, e);
@@ -85,12 +88,14 @@ impl SalvagedLogs {
     }
 }
 
-fn decode(text: &str) -> Vec<(TopicId, PartitionId)> {
+fn decode(text: &str) -> Vec<ListedLog> {
     let parse = |line: &str| {
-        let (topic, partition) = line.split_once(' ')?;
+        let (topic, rest) = line.split_once(' ')?;
+        let (partition, start) = rest.split_once(' ')?;
         Some((
             TopicId::new(topic.parse().ok()?),
             PartitionId::new(partition.parse().ok()?),
+            Offset::new(start.parse().ok()?),
         ))
     };
     text.lines().filter_map(parse).collect()
@@ -107,7 +112,8 @@ mod tests {
         let log = (
             TopicId::new(Uuid::from_bytes([0x41; 16])),
             PartitionId::new(3),
+            Offset::new(7),
         );
-        assert_eq!(decode("0\nQUFBQUFBQUFBQUFBQUFBQQ 3\n"), [log]);
+        assert_eq!(decode("0\nQUFBQUFBQUFBQUFBQUFBQQ 3 7\n"), [log]);
     }
 }

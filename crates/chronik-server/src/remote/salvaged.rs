@@ -58,19 +58,19 @@ async fn complete_listed(
     if let Some(archive) = archive {
         let listed = keys
             .into_iter()
-            .filter_map(|(topic, partition)| logs.get(topic, partition));
+            .filter_map(|(topic, partition, start)| Some((logs.get(topic, partition)?, start)));
         let listed: Vec<_> = listed
-            .filter(|log| !log.is_offline() && !log.key().topic.is_internal())
+            .filter(|(log, _)| !log.is_offline() && !log.key().topic.is_internal())
             .collect();
         let mut completions = futures_util::stream::iter(listed.clone())
-            .map(|log| complete(env, archive, log))
+            .map(|(log, start)| complete(env, archive, log, start))
             .buffered(LOGS_AT_ONCE);
         let mut result = Ok(());
         while let Some(completed) = completions.next().await {
             result = result.and(completed);
         }
         result?;
-        for log in listed {
+        for (log, _) in listed {
             log.flush_to_disk()
                 .await
                 .map_err(|error| error.to_string())?;
@@ -81,7 +81,12 @@ async fn complete_listed(
         .map_err(|error| error.to_string())
 }
 
-async fn complete(env: &Env, archive: &Archive, log: Arc<PartitionLog>) -> Result<(), String> {
+async fn complete(
+    env: &Env,
+    archive: &Archive,
+    log: Arc<PartitionLog>,
+    former_start: Offset,
+) -> Result<(), String> {
     let partition = log.key().topic_partition();
     let named = |error: &dyn std::fmt::Display| format!("{partition}: {error}");
     let key = (log.key().topic_id, log.key().partition);
@@ -92,10 +97,17 @@ async fn complete(env: &Env, archive: &Archive, log: Arc<PartitionLog>) -> Resul
         return Ok(());
     };
     let (from, upto) = (log.offsets().log_end, stored.offsets().end);
-    if from >= upto {
+    // Consumers read a tiered topic's older records from the store.
+    let lacks_all = log.offsets().log_start == from && !stored.manifest.may_have_evicted;
+    let needed_from = if lacks_all {
+        former_start.max(stored.offsets().start).min(from)
+    } else {
+        from
+    };
+    if needed_from >= upto {
         return Ok(());
     }
-    let mut next = match find_start(&stored, &log).await {
+    let mut next = match find_start(&stored, &log, needed_from).await {
         Ok(Start::Append) => from,
         Ok(Start::Replace(start)) => {
             log.reset(start).await.map_err(|error| named(&error))?;
@@ -104,13 +116,14 @@ async fn complete(env: &Env, archive: &Archive, log: Arc<PartitionLog>) -> Resul
         Ok(Start::Diverged) => return Ok(()),
         Err(reason) => return Err(named(&reason)),
     };
-    while next < upto {
-        let piece = match stored.read(next..upto, PIECE_BYTES).await {
-            Ok(Some(piece)) => piece.read,
-            Ok(None) => break,
+    let end = upto.max(from);
+    while next < end {
+        let read = stored.read(next..upto, PIECE_BYTES).await;
+        let piece = match read.and_then(|piece| piece.ok_or(StoreError::Damaged { next: end })) {
+            Ok(piece) => piece.read,
             Err(StoreError::Damaged { next: intact }) => {
                 let lost = next..intact
-                    .clamp(next.next(), upto)
+                    .clamp(next.next(), end)
                     .min(next.plus(i32::MAX.into()));
                 tracing::warn!(event = "corrupt_range_dropped", %partition, from = %lost.start, upto = %lost.end, "neither a salvaged log nor the backup has these offsets intact");
                 filler(&stored, &log, lost)
@@ -161,16 +174,19 @@ enum Start {
 }
 
 /// Fails if the store is unavailable.
-async fn find_start(stored: &StoredLog<'_>, log: &PartitionLog) -> Result<Start, String> {
+async fn find_start(
+    stored: &StoredLog<'_>,
+    log: &PartitionLog,
+    needed_from: Offset,
+) -> Result<Start, String> {
     let (own, manifest) = (log.offsets(), &stored.manifest);
     if own.log_start == own.log_end || own.log_end <= manifest.log_start {
-        // Consumers read a tiered topic's older records from the store.
         let last_chunk = manifest.chunks.last().filter(|_| manifest.may_have_evicted);
         let start = last_chunk
             .map_or(manifest.log_start, |chunk| {
                 chunk.base.max(manifest.log_start)
             })
-            .max(own.log_end);
+            .max(needed_from);
         return Ok(Start::Replace(
             first_batch(stored, start)
                 .await?

@@ -11,8 +11,9 @@ use crate::journal::record::RecoveryPoint;
 use crate::log::compact::CLEANED_FILE;
 
 impl Found {
-    /// What to recover instead from a directory with these files.
-    pub(crate) fn salvaged(&self, files: &[DirEntry]) -> Self {
+    /// What to recover instead from a directory with these files. If the journal is intact, it knows the log start offset, and
+    /// missing first segments are a corrupt range that a repair can fill.
+    pub(crate) fn salvaged(&self, files: &[DirEntry], is_journal_intact: bool) -> Self {
         let segments: Vec<_> = files
             .iter()
             .filter_map(|file| {
@@ -57,9 +58,11 @@ impl Found {
         found.state.recovery_point = point;
         found.cut = point.offset;
         found.empty = last.is_none();
-        found.log_start = self
-            .log_start
-            .max(segments.first().map_or(point.offset, |first| first.0));
+        if found.empty || !is_journal_intact {
+            found.log_start = self
+                .log_start
+                .max(segments.first().map_or(point.offset, |first| first.0));
+        }
         found.epochs.clear();
         found.salvaged_from = Some(self.cut);
         found

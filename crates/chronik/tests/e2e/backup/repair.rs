@@ -212,3 +212,24 @@ fn a_repair_of_a_compacted_log_brings_back_no_deleted_key() {
         "{records:.100}"
     );
 }
+
+#[test]
+fn a_salvaged_log_gets_its_first_segments_back_too() {
+    if !kcat::is_installed("a salvaged log without its first segments") {
+        return;
+    }
+    for left in [Some(3), None] {
+        let stopped = Stopped::new("");
+        let deleted = stopped
+            .segments
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| Some(*at) != left);
+        deleted.for_each(|(_, path)| std::fs::remove_file(path).unwrap());
+        assert_eq!(log_command("salvage", &stopped.data).0, 0);
+        let node = stopped.start();
+        kcat::produce(&node.kafka, "t", 4500..4510, 1);
+        kcat::assert_holds(&node.kafka, "t", 0..4510);
+        node.run("remote status --wait 40s", "");
+    }
+}
