@@ -20,7 +20,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from harness import RECORDS, Context, Started, log, test
+from harness import RECORDS, Context, Started, eventually, log, test
 
 from suites import kafkajs
 from suites.migration import Nodes
@@ -193,6 +193,10 @@ class Site:
                 consumer.store_offsets(record)
 
         return self.repeat(step, end=consumer.close)
+
+    def is_stable(self, group: str, members: int) -> bool:
+        described = json.loads(self.attempt(f"group describe {group} --json").stdout or "{}")
+        return described.get("state") == "Stable" and len(described["members"]) == members
 
     def partitions(self, group: str) -> list[dict]:
         return json.loads(self.attempt(f"group describe {shlex.quote(group)} --json").stdout or "{}").get("partitions")
@@ -423,6 +427,8 @@ def quiet_until_a_node_dies(context: Context, pace: str) -> None:
             members.pop(0)()
             members.append(start())
             time.sleep(site.round)
+        # A consumer that is closed while it joins does not leave, and stays a member until its session ends.
+        eventually("all consumers have joined", lambda: site.is_stable("shop", len(members)), 60)
         for stop in members:
             stop()
         site.run("group reset-offsets shop --all-topics --to earliest --execute")
