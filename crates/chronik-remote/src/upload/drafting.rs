@@ -153,9 +153,11 @@ impl Upload {
         let Some(position) = self.state.draft().map(Draft::position) else {
             return false;
         };
-        // A running compaction may have removed values for any record below the last stable offset.
+        // A running compaction may have removed values for any record below the last stable offset. So may that of the
+        // leader from which this replica has copied its log, beyond its own cleaner offset.
+        let may_lack_values = view.log.is_compacted || view.log.cleaned > view.log.start;
         position >= self.manifest_end_min().max(view.log.cleaned)
-            && (self.progress.is_at_end || !view.log.is_compacted)
+            && (self.progress.is_at_end || !may_lack_values)
     }
 
     /// Returns the manifest unless the stored one has the same records.

@@ -290,6 +290,21 @@ fn a_formerly_compacted_log_is_uploaded_anew_before_it_may_be_evicted() {
     }
 }
 
+/// Found by seed 7300008 of the simulation's `backup` scenario.
+#[test]
+fn no_part_of_a_formerly_compacted_log_is_published_because_later_records_may_supersede_its_keys() {
+    for was_compacted in [false, true] {
+        let mut leader = Leader::idle();
+        leader.append_to(15);
+        if was_compacted {
+            leader.compact(5, 15);
+        }
+        assert_eq!(leader.check(false), "chunk 0..10");
+        assert_eq!(leader.upload.is_publishable(&leader.view), !was_compacted);
+        assert_eq!(leader.round(), "chunk 10..15, manifest 0..15");
+    }
+}
+
 #[test]
 fn a_trim_does_not_wait_for_the_new_upload_of_a_formerly_compacted_log() {
     let mut leader = Leader::idle();
