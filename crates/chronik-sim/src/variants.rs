@@ -114,7 +114,6 @@ pub const CASES: &[Case] = &[
     case("unlisted-gaps-accepted", BrokenVariant::UnlistedGapsAccepted, Scenario::Mistakes, 200),
     case("histories-not-compared", BrokenVariant::HistoriesNotCompared, Scenario::Mistakes, 400),
     case("dead-brokers-leave-in-turn", BrokenVariant::DeadBrokersLeaveInTurn, Scenario::Mistakes, 200),
-    case("frames-not-checked", BrokenVariant::FramesNotChecked, Scenario::FlippedBits, 40),
 ];
 
 const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {

@@ -170,8 +170,6 @@ pub enum BrokenVariant {
     HistoriesNotCompared,
     /// Brokers that have died together leave an ISR one by one.
     DeadBrokersLeaveInTurn,
-    /// Frames between nodes have no checksum.
-    FramesNotChecked,
 }
 
 #[cfg(not(feature = "sim"))]

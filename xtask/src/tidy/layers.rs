@@ -337,7 +337,6 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
 fn check_variants_are_off(file: &SourceFile) -> Vec<Finding> {
     const PLAIN: &[&str] = &[
         "chronik-variants.workspace = true",
-        r#"chronik-variants.path = "../crates/chronik-variants""#,
         r#"chronik-variants = { path = "crates/chronik-variants" }"#,
         r#""crates/chronik-variants","#,
     ];

@@ -26,7 +26,6 @@ use chronik_raft::{Member, read_member, write_member};
 use chronik_settings::ANY_NODE;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ClusterId, NodeId, Uuid};
-use chronik_variants::BrokenVariant;
 use hmac::Mac as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -128,8 +127,7 @@ pub(crate) async fn introduce(
         hello.u8(channel.code());
         write_identity(&mut hello, me);
         hello.node(to);
-        let offers_checksums = !BrokenVariant::FramesNotChecked.is_active();
-        hello.bytes.extend(secret.nonce(rng, offers_checksums));
+        hello.bytes.extend(secret.nonce(rng, true));
         let hello = hello.bytes;
         frame::write(stream, &hello).await?;
         let answer = frame::read(stream, HELLO_BYTES_MAX).await?;
