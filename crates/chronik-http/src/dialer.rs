@@ -119,7 +119,7 @@ pub struct Dialer {
 
 /// The library would connect directly in place of a proxy that it cannot parse. With this value, connecting fails.
 fn usable(proxy: &str) -> &str {
-    let probe = Matcher::builder().all(proxy).build();
+    let probe = Matcher::builder().all(proxy).build_lossy();
     match proxy.is_empty() || probe.intercept(&Uri::from_static("http://store")).is_some() {
         true => proxy,
         false => "socks5://invalid",
@@ -144,7 +144,7 @@ fn proxies(variables: &BTreeMap<String, String>) -> Option<Matcher> {
         .http(usable(get("HTTP_PROXY")))
         .https(usable(get("HTTPS_PROXY")))
         .no(format!("{NEVER_PROXIED},{}", excluded.join(",")));
-    Some(matcher.build())
+    Some(matcher.build_lossy())
 }
 
 impl Dialer {

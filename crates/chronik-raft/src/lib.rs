@@ -14,6 +14,7 @@ mod log;
 mod network;
 mod node;
 mod options;
+mod reachability;
 mod rpc;
 mod snapshots;
 mod state_machine;

@@ -1,8 +1,8 @@
 //! openraft's side of the network: messages out, answers in, over a [`Transport`].
 //!
 //! Pre-vote, leadership transfer and pipelined appends are implemented; openraft's defaults would
-//! grant every pre-vote. Appends with entries get their own long timeout: openraft's is the
-//! heartbeat interval, and one slow sync over there would make us send megabytes again.
+//! grant every pre-vote. Votes and appends with entries get a long timeout, because they wait for a sync. With
+//! openraft's, a slow disk would get the same megabytes again, and a new term before it has stored its vote in the last.
 //! A member whose response lacks entries that it has acknowledged runs on a stale copy of its data
 //! directory. This node treats it as unreachable, and sends it a `Forgotten` request. Responses on
 //! different connections can be reordered, so only acknowledgements from before the request count.
@@ -17,13 +17,14 @@ use chronik_controller::{History, MetadataImage};
 use chronik_io::sync::Mutex;
 use chronik_types::ClusterId;
 use chronik_types::codec::DecodeError;
+use chronik_variants::BrokenVariant;
 use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
+    AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
@@ -31,6 +32,7 @@ use tokio::sync::watch;
 
 use crate::chunks::{self, Head};
 use crate::options::RaftTiming;
+use crate::reachability::Reachability;
 use crate::rpc::{self, AppendRequest, AppendResponse, Envelope, RpcKind};
 use crate::snapshots::SnapshotBytes;
 use crate::transport::{RpcClass, Transport, TransportError};
@@ -53,6 +55,8 @@ pub(crate) struct Network {
     pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) acknowledged: Arc<Mutex<BTreeMap<Member, Acknowledged>>>,
+    /// Set while this node leads and no majority responds (`node/unanswered.rs`).
+    pub(crate) unanswered: Arc<Mutex<Option<Reachability>>>,
 }
 
 /// What a member has acknowledged and cannot have lost.
@@ -138,13 +142,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// Whether openraft paired the vote of an ended term with the commit of a later one (its issue 2245).
-/// A follower still in the old term would commit entries that the later leader has replaced.
-fn has_later_commit(request: &AppendRequest) -> bool {
-    let is_later = |commit| crate::wire::term_of(&commit) > request.vote.leader_id.term;
-    request.leader_commit.is_some_and(is_later)
-}
-
 impl Peer {
     /// Sends at once; the future waits for the answer.
     fn call(
@@ -191,17 +188,17 @@ impl Peer {
     fn append(
         &self,
         request: &AppendRequest,
-        option: &RPCOption,
-    ) -> impl Future<Output = Result<AppendResponse, RPCError<TypeConfig>>> + Send + use<> {
-        // One without entries may wait for the sync of those before it; a heartbeat gives way to the next.
+    ) -> impl Future<Output = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>> + Send + use<>
+    {
+        let timing = &self.network.timing;
         let is_heartbeat = request.entries.is_empty() && self.class == RpcClass::Heartbeat;
         let (class, timeout) = if is_heartbeat {
-            (self.class, option.hard_ttl())
+            (self.class, timing.heartbeat_timeout())
         } else {
-            (RpcClass::Append, self.network.timing.append_timeout)
+            (RpcClass::Append, timing.append_timeout)
         };
         let before = self.acknowledged(Some(request.vote));
-        let answer = (!has_later_commit(request)).then(|| {
+        let answer = (!self.is_paused()).then(|| {
             self.call(
                 class,
                 RpcKind::Append,
@@ -211,20 +208,33 @@ impl Peer {
         });
         let peer = self.clone();
         let previous = request.prev_log_id;
-        let last = request.entries.last().map(|e| e.log_id).or(previous);
+        let last = request.last_log_id();
         let (vote, committed) = (request.vote, request.leader_commit);
         async move {
-            let superseded = || NetworkError::from_string("the leader's term has ended");
-            let answer = answer.ok_or_else(|| RPCError::Network(superseded()))?;
-            let response = rpc::decode_append_response(&answer.await?).map_err(malformed)?;
-            match &response {
-                AppendResponse::Success => peer.acknowledge(vote, last, committed),
-                AppendResponse::PartialSuccess(upto) => peer.acknowledge(vote, *upto, committed),
-                AppendResponse::Conflict => peer.check_lacking(vote, previous, before).await?,
-                AppendResponse::HigherVote(_) => {}
+            let paused = || TransportError::Unreachable("this leader has no majority".to_owned());
+            let answer = answer.ok_or_else(|| unreachable(&paused()))?;
+            match rpc::decode_append_response(&answer.await?).map_err(malformed)? {
+                AppendResponse::Success => {
+                    peer.acknowledge(vote, last, committed);
+                    Ok(Ok(last))
+                }
+                AppendResponse::Conflict => {
+                    peer.check_lacking(vote, previous, before).await?;
+                    let what = "conflict at the start of the log";
+                    let log_id =
+                        previous.ok_or_else(|| malformed(DecodeError::Invalid { what }))?;
+                    Ok(Err(AppendError::Conflict { log_id, hint: None }))
+                }
+                AppendResponse::HigherVote(higher) => Ok(Err(AppendError::HigherVote(higher))),
             }
-            Ok(response)
         }
+    }
+
+    fn is_paused(&self) -> bool {
+        let unanswered = self.network.unanswered.lock();
+        unanswered
+            .as_ref()
+            .is_some_and(|voters| voters.pauses(self.to))
     }
 
     fn acknowledge(&self, vote: Vote, upto: Option<LogId>, committed: Option<LogId>) {
@@ -302,12 +312,10 @@ impl Peer {
         &self,
         kind: RpcKind,
         request: &VoteRequest<TypeConfig>,
-        option: &RPCOption,
+        timeout: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let (body, before) = (rpc::encode_vote(request), self.acknowledged(None));
-        let answer = self
-            .call(RpcClass::Heartbeat, kind, &body, option.soft_ttl())
-            .await?;
+        let answer = self.call(RpcClass::Heartbeat, kind, &body, timeout).await?;
         let response = rpc::decode_vote_response(&answer).map_err(malformed)?;
         self.check_last(response.last_log_id, before).await?;
         Ok(response)
@@ -357,19 +365,19 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendRequest,
-        option: RPCOption,
-    ) -> Result<AppendResponse, RPCError<TypeConfig>> {
-        self.append(&request, &option).await
+        _option: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        self.append(&request).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<
         's,
         Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>,
             RPCError<TypeConfig>,
         >,
     >
@@ -377,14 +385,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
         let peer = self.clone();
+        // Sent here, in order; several answers are waited for at a time.
         let answers = input
-            .map(move |request| {
-                // Sent here, in order; several answers are waited for at a time.
-                let answer = peer.append(&request, &option);
-                let previous = request.prev_log_id;
-                let last = request.entries.last().map(|e| e.log_id).or(previous);
-                async move { Ok(answer.await?.into_stream_result(previous, last)) }
-            })
+            .map(move |request| peer.append(&request))
             .buffered(APPENDS_IN_FLIGHT);
         let answers: BoxStream<'s, _> = Box::pin(answers);
         Box::pin(std::future::ready(Ok(answers)))
@@ -395,7 +398,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(RpcKind::Vote, &request, &option).await
+        let timeout = if BrokenVariant::VotesTimeOutEarly.is_active() {
+            option.soft_ttl()
+        } else {
+            self.network.timing.append_timeout
+        };
+        self.ask_vote(RpcKind::Vote, &request, timeout).await
     }
 
     async fn pre_vote(
@@ -403,7 +411,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(RpcKind::PreVote, &request, &option).await
+        self.ask_vote(RpcKind::PreVote, &request, option.soft_ttl())
+            .await
     }
 
     async fn full_snapshot(
@@ -468,6 +477,7 @@ mod tests {
             image: watch::channel(Arc::default()).1,
             transport,
             acknowledged: Arc::default(),
+            unanswered: Arc::default(),
         };
         network.peer(Member::from(2), &Address::default(), class)
     }
@@ -488,23 +498,6 @@ mod tests {
             self.0.lock().push(kind);
             let gone = TransportError::Interrupted("gone".to_owned());
             Box::pin(std::future::ready(Err(gone)))
-        }
-    }
-
-    #[tokio::test]
-    async fn an_append_with_the_commit_of_a_later_term_is_not_sent() {
-        for (commit_term, is_sent) in [(1, true), (2, true), (3, false)] {
-            let ear = Arc::<Ear>::default();
-            let peer = member_2(Arc::<Ear>::clone(&ear), RpcClass::Append);
-            let request = AppendRequest {
-                vote: Vote::new_committed(2, Member::from(1)),
-                prev_log_id: Some(wire::log_id(1, 8)),
-                entries: Vec::new(),
-                leader_commit: Some(wire::log_id(commit_term, 13)),
-            };
-            let option = RPCOption::new(Duration::from_secs(1));
-            assert!(peer.append(&request, &option).await.is_err());
-            assert_eq!(ear.0.lock().len(), usize::from(is_sent), "{commit_term}");
         }
     }
 
@@ -582,21 +575,18 @@ mod tests {
             entries: Vec::new(),
             leader_commit: entry,
         };
-        let (ballot, option) = (
-            VoteRequest::new(vote, None),
-            RPCOption::new(Duration::from_secs(60)),
-        );
+        let ballot = VoteRequest::new(vote, None);
         let (appended, voted, ()) = tokio::join!(
             biased;
-            peer.append(&heartbeat, &option),
-            peer.ask_vote(RpcKind::Vote, &ballot, &option),
+            peer.append(&heartbeat),
+            peer.ask_vote(RpcKind::Vote, &ballot, Duration::from_secs(60)),
             async { peer.acknowledge(vote, entry, entry) },
         );
         assert!(appended.is_err() && voted.is_err());
         assert_eq!(*slow.0.lock(), [RpcKind::Append, RpcKind::Vote]);
 
         // The same response to a request that follows the acknowledgement is a loss.
-        assert!(peer.append(&heartbeat, &option).await.is_err());
+        assert!(peer.append(&heartbeat).await.is_err());
         assert_eq!(slow.0.lock().last(), Some(&RpcKind::Forgotten));
     }
 }

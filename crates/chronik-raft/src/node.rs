@@ -176,6 +176,7 @@ impl RaftNode {
             timing: options.timing,
             transport: options.transport.clone(),
             acknowledged: Arc::default(),
+            unanswered: Arc::default(),
             image: image.clone(),
         };
         let config = config(&options)
@@ -276,8 +277,8 @@ impl RaftNode {
             // The watcher task handles a stopped core.
             let _ = self.seeded(self.inner.raft.trigger().elect(false)).await;
         }
-        // A single node needs neither heartbeats nor election timeouts, so it stops the ticks and uses no CPU when
-        // idle. Adding a member starts them again.
+        // A single node needs no heartbeats, so it stops their timer and uses no CPU when idle. Adding a member starts
+        // it again.
         self.inner
             .raft
             .runtime_config()
@@ -448,7 +449,7 @@ impl RaftNode {
                 let request = rpc::decode_append(body).map_err(malformed)?;
                 self.check_append(from, &request)?;
                 let has_entries = !request.entries.is_empty();
-                let response = raft.append_entries(request).await.map_err(stopped)?;
+                let response = raft.append_entries(request).await.map_err(stopped)?.into();
                 if has_entries && matches!(response, rpc::AppendResponse::Success) {
                     // The leader sends entries again, so a partial snapshot will never be completed.
                     self.assembly().clear();
@@ -460,13 +461,14 @@ impl RaftNode {
                 Ok(rpc::encode_append_response(&response))
             }
             RpcKind::Vote => {
-                let request = rpc::decode_vote(body).map_err(malformed)?;
+                let own_vote = self.inner.log.memory().vote;
+                let request = rpc::decode_vote(body, own_vote).map_err(malformed)?;
                 self.check_candidate(request.last_log_id)?;
                 let response = raft.vote(request).await.map_err(stopped)?;
                 Ok(rpc::encode_vote_response(&response))
             }
             RpcKind::PreVote => {
-                let request = rpc::decode_vote(body).map_err(malformed)?;
+                let request = rpc::decode_vote(body, None).map_err(malformed)?;
                 self.check_candidate(request.last_log_id)?;
                 let response = raft.pre_vote(request).await.map_err(stopped)?;
                 Ok(rpc::encode_vote_response(&response))
@@ -500,20 +502,13 @@ impl RaftNode {
         let Some(image) = whole else {
             return Ok(chunks::encode_answer(None));
         };
-        let (vote, last) = (chunk.head.vote, chunk.head.meta.last_log_id);
+        let vote = chunk.head.vote;
         let snapshot = Snapshot {
             meta: chunk.head.meta,
             snapshot: image,
         };
         let installed = self.inner.raft.install_full_snapshot(vote, snapshot).await;
         let response = installed.map_err(|_| RpcError::Stopped)?;
-        if let Some(last) = last.filter(|_| response.vote == vote) {
-            // If the same entries are already being written, openraft responds before they are durable.
-            let applied = self.wait_applied(LogIndex::new(last.index)).await;
-            applied.map_err(|_| RpcError::Stopped)?;
-            let durable = self.inner.log.flush().await;
-            durable.map_err(|_| RpcError::Stopped)?;
-        }
         Ok(chunks::encode_answer(Some(&response.vote)))
     }
 

@@ -77,13 +77,13 @@ impl Default for SnapshotLimits {
 /// election timeout; the latter only where the leader's connections do not tell that it is gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RaftTiming {
-    /// How often a leader says that it is there. openraft does not count an answer that takes longer.
+    /// How often a leader says that it is there.
     pub heartbeat: Duration,
     /// The shortest silence after which a follower asks for votes.
     pub election_min: Duration,
     /// The longest.
     pub election_max: Duration,
-    /// How long one append with entries may take: it waits for a sync on the other side.
+    /// How long a vote or an append with entries may take: it waits for a sync on the other side.
     pub append_timeout: Duration,
     /// How long a chunk of a snapshot may take; the last one waits until all of it is installed.
     pub snapshot_timeout: Duration,
@@ -99,6 +99,11 @@ impl Default for RaftTiming {
 }
 
 impl RaftTiming {
+    /// One heartbeat is in flight at a time, so only responses within half a lease keep that lease unbroken.
+    pub(crate) fn heartbeat_timeout(&self) -> Duration {
+        self.election_max / 2
+    }
+
     /// For voters that answer each other within this time; failover takes five to fifteen times as long.
     #[must_use]
     pub fn for_round_trip(longest: Duration) -> Self {

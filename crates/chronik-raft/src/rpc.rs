@@ -14,13 +14,13 @@ use chronik_controller::History;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ClusterId, Uuid};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use crate::error::RpcError;
 use crate::log::crc32c;
-use crate::types::{LogId, Member, TypeConfig};
+use crate::types::{LogId, Member, TypeConfig, Vote};
 use crate::wire;
 
 pub(crate) const VERSION: u8 = 0;
@@ -153,7 +153,26 @@ impl Envelope {
 }
 
 pub(crate) type AppendRequest = AppendEntriesRequest<TypeConfig>;
-pub(crate) type AppendResponse = AppendEntriesResponse<TypeConfig>;
+
+/// The response to an append. It has no conflict hint, so a leader finds the matching entry by binary search.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum AppendResponse {
+    /// All entries are durable.
+    Success,
+    /// The log lacks the entry before the first one.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<TypeConfig>> for AppendResponse {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
 
 pub(crate) fn encode_append(request: &AppendRequest) -> Vec<u8> {
     let mut w = Writer::default();
@@ -180,13 +199,9 @@ pub(crate) fn encode_append_response(response: &AppendResponse) -> Bytes {
     let mut w = Writer::default();
     w.u8(VERSION);
     match response {
-        AppendEntriesResponse::Success => w.u8(0),
-        AppendEntriesResponse::PartialSuccess(upto) => {
-            w.u8(1);
-            wire::write_optional_log_id(&mut w, upto.as_ref());
-        }
-        AppendEntriesResponse::Conflict => w.u8(2),
-        AppendEntriesResponse::HigherVote(vote) => {
+        AppendResponse::Success => w.u8(0),
+        AppendResponse::Conflict => w.u8(2),
+        AppendResponse::HigherVote(vote) => {
             w.u8(3);
             wire::write_vote(&mut w, vote);
         }
@@ -197,10 +212,10 @@ pub(crate) fn encode_append_response(response: &AppendResponse) -> Bytes {
 pub(crate) fn decode_append_response(body: &[u8]) -> Result<AppendResponse, DecodeError> {
     let mut r = answer(body)?;
     let response = match r.u8()? {
-        0 => AppendEntriesResponse::Success,
-        1 => AppendEntriesResponse::PartialSuccess(wire::read_optional_log_id(&mut r)?),
-        2 => AppendEntriesResponse::Conflict,
-        3 => AppendEntriesResponse::HigherVote(wire::read_vote(&mut r)?),
+        0 => AppendResponse::Success,
+        // No release has sent 1, a partial success.
+        2 => AppendResponse::Conflict,
+        3 => AppendResponse::HigherVote(wire::read_vote(&mut r)?),
         _ => {
             return Err(DecodeError::Invalid {
                 what: "Raft response",
@@ -215,17 +230,25 @@ pub(crate) fn encode_vote(request: &VoteRequest<TypeConfig>) -> Vec<u8> {
     let mut w = Writer::default();
     wire::write_vote(&mut w, &request.vote);
     wire::write_optional_log_id(&mut w, request.last_log_id.as_ref());
-    w.bool(request.leadership_transfer);
+    w.bool(request.leadership_transfer_from.is_some());
     w.bytes
 }
 
-pub(crate) fn decode_vote(body: &[u8]) -> Result<VoteRequest<TypeConfig>, DecodeError> {
+/// The message only says whether a leader has asked the candidate to take over. That is the leader of the term before the
+/// candidate's, and a term has one leader. So the transfer is authorized by `own_vote` if that is from this term.
+pub(crate) fn decode_vote(
+    body: &[u8],
+    own_vote: Option<Vote>,
+) -> Result<VoteRequest<TypeConfig>, DecodeError> {
     let mut r = Reader::new(body);
-    let mut request = VoteRequest::new(
+    let mut request = VoteRequest::<TypeConfig>::new(
         wire::read_vote(&mut r)?,
         wire::read_optional_log_id(&mut r)?,
     );
-    request.leadership_transfer = r.bool()?;
+    let is_transfer = r.bool()?;
+    let previous_term = request.vote.leader_id.term.checked_sub(1);
+    request.leadership_transfer_from =
+        own_vote.filter(|vote| is_transfer && Some(vote.leader_id.term) == previous_term);
     r.end()?;
     Ok(request)
 }
@@ -381,5 +404,20 @@ mod tests {
             Envelope::open(&stored, &to, None).unwrap(),
             (from, history, &b"body"[..])
         );
+    }
+
+    #[test]
+    fn the_flag_of_a_leadership_transfer_lifts_only_the_lease_of_the_previous_leader() {
+        let leader = |term| Some(Vote::new_committed(term, Member::from(1)));
+        let mut request = VoteRequest::new(Vote::new(8, Member::from(2)), None);
+        let ordinary = encode_vote(&request);
+        request.leadership_transfer_from = leader(7);
+        let transfer = encode_vote(&request);
+        assert_eq!(transfer, [&ordinary[..ordinary.len() - 1], &[1]].concat());
+        assert_eq!(decode_vote(&transfer, leader(7)).unwrap(), request);
+        for (body, term) in [(&ordinary, 7), (&transfer, 6), (&transfer, 8)] {
+            let decoded = decode_vote(body, leader(term)).unwrap();
+            assert_eq!(decoded.leadership_transfer_from, None);
+        }
     }
 }

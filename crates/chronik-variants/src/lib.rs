@@ -170,6 +170,10 @@ pub enum BrokenVariant {
     HistoriesNotCompared,
     /// Brokers that have died together leave an ISR one by one.
     DeadBrokersLeaveInTurn,
+    /// A candidate does not wait for a vote that a slow disk has yet to store.
+    VotesTimeOutEarly,
+    /// A Raft leader without a majority keeps sending heartbeats.
+    MinorityKeepsItsLeader,
 }
 
 #[cfg(not(feature = "sim"))]

@@ -1,10 +1,14 @@
-//! A Raft leader without timely responses from a majority lets the others elect a new one.
+//! A Raft leader without timely responses from a majority stops its heartbeats.
 //!
-//! It cannot commit, but its heartbeats would prevent an election. That would last for ever if its round trip exceeds
-//! the heartbeat timeout. So it repeatedly stops its heartbeats for the time of an election, but only while another
-//! voter is reachable. openraft's `quorum_loss_probe_interval` also stops them while all others are down; those could
-//! return with old copies of their disks, and elect a leader unnoticed. Keeps I12.
+//! It cannot commit. Its heartbeats would prevent an election, for ever if it is too far from the other voters. They would
+//! also tell the members that are cut off with it that they have a controller. So it probes the voters instead, until
+//! a majority responds promptly again. Voters that are down still get heartbeats: they could return with old copies of
+//! their disks, and elect a leader unnoticed. That rules out openraft's `quorum_loss_probe_interval`. Keeps I12.
 
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use chronik_variants::BrokenVariant;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::type_config::alias::InstantOf;
@@ -13,54 +17,92 @@ use tokio::time::{sleep, timeout};
 
 use super::Raft;
 use crate::network::Network;
-use crate::types::TypeConfig;
+use crate::reachability::{Reachability, Response};
+use crate::types::{Address, Member, TypeConfig};
 
-/// The leases without a majority's response before the leader probes the voters, and again after it has found one.
+/// The leases without a majority's response before the leader probes the voters.
 const PATIENCE: u32 = 2;
-/// The leases without heartbeats: one each for the last heartbeat, the longest election timeout and the election.
-const SILENCE: u32 = 3;
 
 type Metrics = RaftMetrics<TypeConfig>;
 
 /// Ends with the core.
 pub(super) async fn make_way(network: Network, raft: Raft) {
-    let lease = network.timing.election_max;
-    let mut logged_term = None;
+    let logged_term = AtomicU64::new(0);
     while let Some((term, answered)) = until(&raft, leads_others).await {
         let has_changed =
             |now: &Metrics| (leads_others(now) != Some((term, answered))).then_some(());
-        let is_late = async {
-            sleep(lease * PATIENCE).await;
-            let is_there = is_any_voter_there(&network, &raft).await;
-            sleep(lease * PATIENCE).await;
-            is_there
+        let log_pause = || {
+            if logged_term.swap(term, Ordering::Relaxed) != term {
+                tracing::info!(event = "leader_unanswered", term, within = ?network.timing.heartbeat_timeout(), "a majority of the voters did not respond to this quorum leader in time; pausing heartbeats so that they can elect a new leader");
+            }
+        };
+        let probed = async {
+            sleep(network.timing.election_max * PATIENCE).await;
+            if !BrokenVariant::MinorityKeepsItsLeader.is_active() {
+                probe_voters(&network, &raft, log_pause).await;
+            }
+            std::future::pending::<()>().await;
         };
         tokio::select! {
             biased;
-            has_changed = until(&raft, has_changed) => match has_changed {
-                Some(()) => continue,
-                None => return,
-            },
-            is_late = is_late => if !is_late {
-                continue;
-            },
+            _ = until(&raft, has_changed) => {}
+            () = probed => {}
         }
-        if logged_term.replace(term) != Some(term) {
-            tracing::info!(event = "leader_unanswered", term, within = ?network.timing.heartbeat, "a majority of the voters did not respond to this quorum leader in time; pausing heartbeats so that they can elect a new leader");
-        }
-        raft.runtime_config().heartbeat(false);
-        // Heartbeats resume whether or not another node was elected.
-        let _ = timeout(lease * SILENCE, until(&raft, has_changed)).await;
-        raft.runtime_config().heartbeat(true);
+        *network.unanswered.lock() = None;
     }
 }
 
-async fn is_any_voter_there(network: &Network, raft: &Raft) -> bool {
+/// Runs until it is dropped. Calls `on_pause` whenever a running voter is left without heartbeats.
+async fn probe_voters(network: &Network, raft: &Raft, on_pause: impl Fn()) {
     let members = raft.metrics().borrow_watched().membership_config.clone();
-    let others = members.voter_ids().filter(|voter| *voter != network.me);
-    let asked = others
-        .filter_map(|voter| Some(network.is_there(voter, members.membership().get_node(&voter)?)));
-    join_all(asked).await.contains(&true)
+    let others: Vec<_> = members
+        .voter_ids()
+        .filter(|voter| *voter != network.me)
+        .collect();
+    let unknown = others.iter().map(|voter| (*voter, Response::Missing));
+    *network.unanswered.lock() = Some(Reachability(unknown.collect()));
+    let probes = others.iter().filter_map(|voter| {
+        let address = members.membership().get_node(voter)?;
+        Some(probe(network, *voter, address, &on_pause))
+    });
+    join_all(probes).await;
+}
+
+async fn probe(network: &Network, voter: Member, address: &Address, on_pause: impl Fn()) {
+    let prompt = network.timing.heartbeat_timeout();
+    let record = |response| {
+        if let Some(voters) = network.unanswered.lock().as_mut() {
+            voters.0.insert(voter, response);
+        }
+    };
+    let mut response = Response::Missing;
+    loop {
+        let mut is_there = pin!(network.is_there(voter, address));
+        response = match timeout(prompt, &mut is_there).await {
+            Ok(true) => Response::Prompt,
+            Ok(false) => Response::Missing,
+            Err(_elapsed) => {
+                if response == Response::Prompt {
+                    record(Response::Late);
+                }
+                if is_there.await {
+                    Response::Late
+                } else {
+                    Response::Missing
+                }
+            }
+        };
+        record(response);
+        sleep(prompt).await;
+        if network
+            .unanswered
+            .lock()
+            .as_ref()
+            .is_some_and(|voters| voters.pauses(voter))
+        {
+            on_pause();
+        }
+    }
 }
 
 /// The term and the time of a majority's last response, if this node leads other voters.

@@ -25,7 +25,7 @@ fn a_controller_that_is_too_far_from_both_others_makes_way_for_one_of_them() {
     on_three(1..=4, |nodes| {
         nodes.start_all()?;
         let far = nodes.controller()?;
-        nodes.move_away(far, Duration::from_millis(120));
+        nodes.move_away(far, Duration::from_millis(250));
         nodes.run_for(Duration::from_secs(5))?;
         assert_ne!(nodes.controller()?, far);
         make_and_write(nodes, "near")?;
