@@ -32,8 +32,8 @@ mod voters;
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::{
-    BrokerEpoch, ChronikVersion, ClusterId, CollectBTree, ErrorCode, LogIndex, NodeId, ProducerId,
-    TopicName, debug_check,
+    BrokerEpoch, ChronikVersion, ClusterId, CollectBTree, ErrorCode, Holdup, Holdups, LogIndex,
+    NodeId, ProducerId, TopicName, debug_check,
 };
 use chronik_variants::BrokenVariant;
 
@@ -41,7 +41,7 @@ use self::capacity::Capacity;
 pub use self::moves::KAFKA_REASSIGNMENT;
 use crate::election::{Election, Loss, Pick, Unclean};
 use crate::error::{ApiError, ItemResult};
-use crate::image::MetadataImage;
+use crate::image::{BrokerRegistration, MetadataImage};
 use crate::random::Random;
 use crate::record::{MetadataRecord, SupportedFeature};
 use crate::request::{ControllerRequest, CreateCluster};
@@ -104,6 +104,7 @@ pub struct Controller {
     settings: ControllerSettings,
     voters: BTreeSet<NodeId>,
     departed: BTreeSet<NodeId>,
+    holdups: BTreeMap<NodeId, Holdups>,
 }
 
 /// The outcome of one request.
@@ -123,6 +124,7 @@ impl Controller {
             settings,
             voters: BTreeSet::new(),
             departed: BTreeSet::new(),
+            holdups: BTreeMap::new(),
         }
     }
 
@@ -136,6 +138,36 @@ impl Controller {
     /// each ISR together: one by one, only the last would stay eligible to lead.
     pub fn set_departed(&mut self, departed: BTreeSet<NodeId>) {
         self.departed = departed;
+    }
+
+    /// The leaders that each broker holds up while it is aside. A broker that is left out slows down all of them.
+    pub fn set_holdups(&mut self, holdups: BTreeMap<NodeId, Holdups>) {
+        self.holdups = holdups;
+    }
+
+    /// How many members an ISR of `leader` must keep if a broker is to leave it; `None` if the broker stays. A slow
+    /// replica is still a copy, so it never leaves a partition with only one.
+    fn isr_min_without(
+        &self,
+        broker: &BrokerRegistration,
+        topic: &TopicName,
+        leader: Option<NodeId>,
+        min_isr: usize,
+    ) -> Option<usize> {
+        if broker.disk_full && !topic.is_internal() {
+            return Some(min_isr);
+        }
+        if !broker.has_fault() {
+            return None;
+        }
+        let holdup = match (self.holdups.get(&broker.node), leader) {
+            (Some(holdups), Some(leader)) => *holdups.get(&leader)?,
+            (None, _) | (_, None) => Holdup::Slow,
+        };
+        Some(match holdup {
+            Holdup::Slow => min_isr.max(2),
+            Holdup::Stopped => min_isr,
+        })
     }
 
     const fn capacity<'a>(&self, image: &'a MetadataImage) -> Capacity<'a> {
@@ -161,10 +193,7 @@ impl Controller {
             ),
             ControllerRequest::UpdateBrokerStatus(request) => {
                 ControllerResponse::UpdateBrokerStatus(brokers::update_status(
-                    image,
-                    &self.departed,
-                    request,
-                    out,
+                    self, image, request, out,
                 ))
             }
             ControllerRequest::RemoveBroker { node } => {
@@ -205,7 +234,7 @@ impl Controller {
                 ))
             }
             ControllerRequest::AlterPartition(request) => {
-                ControllerResponse::AlterPartition(partitions::alter(image, request, out))
+                ControllerResponse::AlterPartition(partitions::alter(self, image, request, out))
             }
             ControllerRequest::ElectLeaders(request) => {
                 ControllerResponse::ElectLeaders(elections::elect(image, request, out))

@@ -99,11 +99,6 @@ impl BrokerRegistration {
         !self.disk_full && !self.has_fault()
     }
 
-    /// Whether the ISRs of a topic do without it where they can. Internal topics may use a full disk's reserve.
-    pub(crate) fn is_spared(&self, topic: &TopicName) -> bool {
-        self.has_fault() || (self.disk_full && !topic.is_internal())
-    }
-
     /// Whether it may lead and be in sync.
     #[must_use]
     pub fn is_active(&self) -> bool {

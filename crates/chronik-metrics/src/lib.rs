@@ -33,7 +33,7 @@ pub enum Value {
     Float(f64),
     Histogram {
         sum: f64,
-        /// Upper bound and count of each bucket, not cumulative. The last bound is `f64::MAX`.
+        /// Upper bound and count of each bucket, not cumulative. The last bound is infinite.
         buckets: Vec<(f64, u64)>,
     },
 }
@@ -97,7 +97,9 @@ impl Scrape {
 impl Family {
     /// Adds a series. Label values may be any text.
     pub fn add(&mut self, labels: &[(&'static str, &str)], value: impl Into<Value>) {
-        let labels = labels.iter().map(|(name, value)| (*name, escaped(value)));
+        let labels = labels
+            .iter()
+            .map(|(name, value)| (*name, (*value).to_owned()));
         self.series.push((labels.collect(), value.into()));
     }
 
@@ -133,13 +135,6 @@ impl Collector for Scrape {
         }
         Ok(())
     }
-}
-
-/// `prometheus-client` writes label values as they are, and clients choose group names.
-fn escaped(text: &str) -> String {
-    text.replace('\\', "\\\\")
-        .replace('"', "\\\"")
-        .replace('\n', "\\n")
 }
 
 #[cfg(test)]

@@ -32,17 +32,14 @@
 mod acks;
 mod backlog_sync;
 mod cleanup;
-mod disk_monitor;
 mod follower;
+pub mod health;
 mod leader;
-mod probation;
-pub mod progress;
 mod registration;
 
 pub use acks::{Acks, AppendRefused, MinIsr};
 pub use backlog_sync::{BacklogSync, Replicated};
 pub use cleanup::{CleanupNotice, CleanupReport, CleanupStep, Compacted};
-pub use disk_monitor::{DiskLatency, DiskMonitor};
 pub use follower::{
     Checked, Diverging, FetchAnswer, FetchPosition, FetchedBatches, Follower, FollowerEffect,
     FollowerLog, Progress,

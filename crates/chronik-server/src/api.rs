@@ -79,6 +79,7 @@ use chronik_protocol::{
     ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Rope,
     Str, decode_request_header, encode_response_around,
 };
+use chronik_replication::health::steering::Steering;
 use chronik_security::quota::{Mute, RequestQuota};
 use chronik_types::{Instant, Principal, SecurityProtocol};
 
@@ -262,7 +263,7 @@ pub(crate) struct ConnectionInfo {
     pub(crate) allowed_topics: Mutex<AllowedTopics>,
     pub(crate) last_fetch: LastFetch,
     /// Set once the node has lost contact with the controller, and steers clients to other brokers.
-    pub(crate) steering: Mutex<Option<Box<steering::Steering>>>,
+    pub(crate) steering: Mutex<Option<Box<Steering>>>,
     /// The name of the listener it came in on.
     pub(crate) listener: Arc<str>,
     /// The listener's security protocol.
@@ -479,7 +480,9 @@ pub(crate) async fn admit(
         frame_bytes: request_bytes,
         memory: Arc::new(RequestMemory(Mutex::new(Some(reservation)))),
     };
-    if matches!(api_key, ApiKey::Metadata | ApiKey::InitProducerId) && context.closes_connection() {
+    if let Some(delay) = context.close_delay(api_key) {
+        // Boxed, so that the state of other requests stays small.
+        Box::pin(tokio::time::sleep(delay)).await;
         return Err(Refused::CutOff);
     }
     (api.call)(context, header, limits).await

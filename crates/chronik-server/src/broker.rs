@@ -28,6 +28,7 @@ use chronik_controller::{
     TypedRequest,
 };
 use chronik_io::Env;
+use chronik_replication::health::Assessment;
 use chronik_security::Security;
 use chronik_settings::advertised;
 use chronik_settings::broker::BrokerSettings;
@@ -115,6 +116,8 @@ pub(crate) struct Broker {
 
     // Health and telemetry.
     pub(crate) health: Health,
+    /// The health of the cluster, as of the last sample.
+    pub(crate) assessment: watch::Sender<Assessment>,
     pub(crate) metrics: Metrics,
     pub(crate) history: History,
     pub(crate) clients: Clients,

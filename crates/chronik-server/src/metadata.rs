@@ -17,3 +17,4 @@ pub(crate) mod membership;
 pub(crate) mod quorum;
 pub(crate) mod read_barrier;
 pub(crate) mod recovery;
+pub(crate) mod successor;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use crate::broker::Broker;
 use crate::diagnostics::Diagnostics;
-use crate::disk_health::DiskHealth;
-use crate::progress::Progress;
+use crate::health::ClusterHealth;
 use crate::registry::Registry;
 use crate::remote::Remote;
 use crate::share::Shares;
@@ -15,8 +14,7 @@ use crate::tables::Tables;
 pub(crate) struct Services {
     pub(crate) broker: Arc<Broker>,
     pub(crate) diagnostics: Arc<Diagnostics>,
-    pub(crate) disk_health: DiskHealth,
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) cluster_health: Arc<ClusterHealth>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) remote: Arc<Remote>,
     pub(crate) shares: Arc<Shares>,

@@ -210,6 +210,12 @@ impl<'a> BrokerSettings<'a> {
         Duration::from_millis(millis.unwrap_or(u64::MAX))
     }
 
+    /// `chronik.step.aside.enable`
+    pub fn may_step_aside(self) -> bool {
+        let found = self.value("chronik.step.aside.enable");
+        found.is_none_or(|found| !found.value.trim().eq_ignore_ascii_case("false"))
+    }
+
     /// What the upkeep of this node's logs obeys. Kafka's bounds are wider than what makes sense:
     /// the nearest value that does is taken.
     pub fn log_maintenance(self) -> MaintenanceOptions {

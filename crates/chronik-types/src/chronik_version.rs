@@ -72,11 +72,14 @@ pub enum ChronikVersion {
     /// The metadata counts the losses of records in logs that hold ids, and has the erasures of tables. Nodes that support
     /// it take over the applied files of a backup.
     Decisions = 25,
+    /// Nodes that support it report their disk fault and their clients' load in probes, and leave it to the controller to
+    /// write the fault to the metadata.
+    HealthReports = 26,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Decisions;
+    pub const NEWEST: Self = Self::HealthReports;
 }

@@ -32,6 +32,12 @@ impl DiskFault {
         Self::Quota,
     ];
 
+    /// Whether the disk still works, but slowly.
+    #[must_use]
+    pub const fn is_slowness(self) -> bool {
+        matches!(self, Self::SlowSyncs | Self::SlowReads)
+    }
+
     /// The name in logs and metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {

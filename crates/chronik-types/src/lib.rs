@@ -34,7 +34,7 @@ pub use id::{
     PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
     Uuid,
 };
-pub use progress_fault::{AsideCause, LinkFailure};
+pub use progress_fault::{AsideCause, Holdup, Holdups, LinkFailure};
 pub use security::{AclBinding, Groups, Principal, SecurityProtocol};
 pub use time::{Instant, Timestamp};
 pub use topic_name::{CONSUMER_OFFSETS, InvalidTopicName, TopicName};

@@ -1,7 +1,9 @@
 //! Why a link between two nodes does not work, and why a node that holds up the others has stepped aside.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::NodeId;
 use crate::codec::{DecodeError, Reader, Writer};
 
 /// Why one node cannot reach the internal listener of another. The numbers are sent between nodes.
@@ -113,6 +115,18 @@ impl fmt::Display for AsideCause {
         })
     }
 }
+
+/// What a node that has stepped aside does to the partitions of one leader, as their follower.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Holdup {
+    /// Their commits are slow, or would be.
+    Slow,
+    /// It cannot replicate them, so the leader would remove it from their ISRs for its lag.
+    Stopped,
+}
+
+/// By leader. The node holds up no leader that is left out.
+pub type Holdups = BTreeMap<NodeId, Holdup>;
 
 /// `all` are numbered from 1.
 fn read_numbered<T: Copy>(

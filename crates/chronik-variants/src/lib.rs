@@ -174,6 +174,18 @@ pub enum BrokenVariant {
     VotesTimeOutEarly,
     /// A Raft leader without a majority keeps sending heartbeats.
     MinorityKeepsItsLeader,
+    /// A stall that follows the leaderships makes the next node step aside.
+    MovesNeverUndone,
+    /// The node that serves most consumers steps aside when they fill its link.
+    ConsumerLoadIgnored,
+    /// A node with a slow disk keeps its place in the minority from one with a worse fault.
+    SlowDiskKeepsItsPlace,
+    /// A node that steps aside for one link leaves all ISRs.
+    LeavesEveryIsr,
+    /// A node that is only slow leaves an ISR with two members.
+    SlowNodeLeavesOneCopy,
+    /// A node stays aside while all nodes are slow.
+    StaysAsideAmongEquals,
 }
 
 #[cfg(not(feature = "sim"))]

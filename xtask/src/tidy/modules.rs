@@ -21,7 +21,7 @@ const CRATES: &[Layers] = &[
             "metadata replica",
             "coordinator",
             "broker",
-            "disk_health progress registry remote tables",
+            "health registry remote tables",
             "append diagnostics",
             "share",
             "services",

@@ -12,7 +12,8 @@ use chronik_types::{
 
 use super::operations::set_intent;
 use super::{
-    assumed_index, automatic_election, check_broker_epoch, check_cluster, election, moves,
+    Controller, assumed_index, automatic_election, check_broker_epoch, check_cluster, election,
+    moves,
 };
 use crate::election::Loss;
 use crate::error::{ApiError, ItemResult};
@@ -211,12 +212,13 @@ fn push_change(
 }
 
 pub(super) fn update_status(
+    controller: &Controller,
     image: &MetadataImage,
-    departed: &BTreeSet<NodeId>,
     request: &UpdateBrokerStatus,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<()> {
     let node = request.node;
+    let departed = &controller.departed;
     check_broker_epoch(image, node, request.broker_epoch)?;
     let (fenced, shutting_down) = image.broker(node).map_or((true, false), |broker| {
         (broker.fenced, broker.shutting_down)
@@ -249,39 +251,57 @@ pub(super) fn update_status(
                 push_status(node, fenced, true, records);
             }
         }
-        WantedStatus::DiskFull => {
-            update_health(image, request, |broker| broker.disk_full = true, records)
-        }
-        WantedStatus::DiskFreed => {
-            update_health(image, request, |broker| broker.disk_full = false, records)
-        }
+        WantedStatus::DiskFull => update_health(
+            controller,
+            image,
+            request,
+            |broker| broker.disk_full = true,
+            records,
+        ),
+        WantedStatus::DiskFreed => update_health(
+            controller,
+            image,
+            request,
+            |broker| broker.disk_full = false,
+            records,
+        ),
         WantedStatus::DiskFault(_) if !image.has_level(ChronikVersion::DiskFaults) => {
             return Err(ApiError::bare(ErrorCode::UnsupportedVersion));
         }
-        WantedStatus::DiskFault(fault) => {
-            update_health(image, request, |broker| broker.disk_fault = fault, records)
-        }
+        WantedStatus::DiskFault(fault) => update_health(
+            controller,
+            image,
+            request,
+            |broker| broker.disk_fault = fault,
+            records,
+        ),
         WantedStatus::Aside(_) | WantedStatus::Unreachable
             if !image.has_level(ChronikVersion::Progress) =>
         {
             return Err(ApiError::bare(ErrorCode::UnsupportedVersion));
         }
         WantedStatus::Unreachable => update_health(
+            controller,
             image,
             request,
             |broker| broker.aside = Some(AsideCause::FailedLinks),
             records,
         ),
-        WantedStatus::Aside(cause) => {
-            update_health(image, request, |broker| broker.aside = cause, records)
-        }
+        WantedStatus::Aside(cause) => update_health(
+            controller,
+            image,
+            request,
+            |broker| broker.aside = cause,
+            records,
+        ),
     }
     Ok(())
 }
 
 /// A broker with a full disk or a fault hands its leaderships to healthier replicas, and takes those of less healthy
-/// ones. It leaves each ISR that has `min.insync.replicas` without it, so that no write waits until it lags.
+/// ones. It leaves each ISR that it holds up and that is large enough without it, so that no write waits until it lags.
 fn update_health(
+    controller: &Controller,
     image: &MetadataImage,
     request: &UpdateBrokerStatus,
     change: impl FnOnce(&mut BrokerRegistration),
@@ -322,7 +342,18 @@ fn update_health(
                 continue;
             }
             let mut isr = state.isr.clone();
-            isr.retain(|member| *member != node || !broker.is_spared(&topic.name));
+            isr.retain(|member| *member != node);
+            let handed_over = rules.change(state, &state.isr);
+            let leader = handed_over.as_ref().unwrap_or(state).leader;
+            let min_isr = image.min_isr(&topic.name, state);
+            let may_leave = controller
+                .isr_min_without(
+                    &broker,
+                    &topic.name,
+                    leader.filter(|leader| *leader != node),
+                    min_isr,
+                )
+                .is_some_and(|least| isr.len() >= least);
             // No follower could ever rejoin a leader that it cannot reach, so a member of the ELR takes over.
             let can_lead = |other: &NodeId| {
                 image
@@ -332,10 +363,12 @@ fn update_health(
             let yields_to_elr = request.status == WantedStatus::Unreachable
                 && state.isr == [node]
                 && state.elr.iter().any(can_lead);
-            if isr.len() < image.min_isr(&topic.name, state) && !yields_to_elr {
-                isr.clone_from(&state.isr);
-            }
-            push_change(topic.id, id, rules.change(state, &isr), records);
+            let change = if may_leave || yields_to_elr {
+                rules.change(state, &isr)
+            } else {
+                handed_over
+            };
+            push_change(topic.id, id, change, records);
         }
     }
 }

@@ -147,6 +147,7 @@ fn assigned(
 }
 
 pub(super) fn alter(
+    controller: &Controller,
     image: &MetadataImage,
     request: &AlterPartition,
     records: &mut Vec<MetadataRecord>,
@@ -158,7 +159,7 @@ pub(super) fn alter(
         let mut answer = |item: &AlterPartitionItem| {
             // A second proposal for the partition is based on the epoch that the first has replaced.
             let result = if asked.insert(item.partition) {
-                alter_one(image, request.node, *id, item, records)
+                alter_one(controller, image, request.node, *id, item, records)
             } else {
                 Err(ApiError::bare(ErrorCode::InvalidUpdateVersion))
             };
@@ -171,21 +172,25 @@ pub(super) fn alter(
 }
 
 /// Whether a replica may be in the ISR. A broker whose disk is full joins that of a user's topic only while
-/// it is below `min.insync.replicas`, so that open transactions can end. With a faulty disk that holds for every topic.
+/// it is below `min.insync.replicas`, so that open transactions can end. One that has stepped aside joins an ISR that
+/// it holds up only while that is too small, in every topic.
 pub(super) fn may_follow(
+    controller: &Controller,
     image: &MetadataImage,
     topic: &TopicImage,
     state: &PartitionRegistration,
     node: NodeId,
 ) -> bool {
-    let is_spared = image
+    let min_isr = image.min_isr(&topic.name, state);
+    let least = image
         .broker(node)
-        .is_some_and(|broker| broker.is_spared(&topic.name));
-    !is_spared || state.isr.contains(&node) || state.isr.len() < image.min_isr(&topic.name, state)
+        .and_then(|broker| controller.isr_min_without(broker, &topic.name, state.leader, min_isr));
+    state.isr.contains(&node) || least.is_none_or(|least| state.isr.len() < least)
 }
 
 /// The checks are in Kafka's order, which distinguishes a stale leader from a stale controller.
 fn alter_one(
+    controller: &Controller,
     image: &MetadataImage,
     sender: NodeId,
     id: TopicId,
@@ -224,14 +229,14 @@ fn alter_one(
                 broker_epoch.is_none_or(|broker_epoch| broker_epoch == broker.broker_epoch);
             broker.is_active()
                 && is_of_this_broker_epoch
-                && (is_yield || may_follow(image, topic, before, *node))
+                && (is_yield || may_follow(controller, image, topic, before, *node))
         })
     });
     if !eligible {
         return refuse(ErrorCode::IneligibleReplica);
     }
     let mut isr: Vec<_> = item.isr.iter().map(|(node, _)| *node).collect();
-    drop_spared_followers(image, topic, &mut isr, before);
+    drop_spared_followers(controller, image, topic, &mut isr, before);
     let is_active = |node| image.is_active(node);
     // Unlike in Kafka, a leader may propose an ISR without itself. It does so when its log is damaged.
     let lost = (!proposed.contains(&sender)).then_some((sender, Loss::Everything));
@@ -252,10 +257,11 @@ fn alter_one(
     }
 }
 
-/// Removes the followers with a full or faulty disk that `isr` does not need, those that are joining first. The high
+/// Removes the followers with a full disk or a fault that `isr` does not need, those that are joining first. The high
 /// watermark would otherwise wait for them until they lag. Once all new replicas of a reassignment are in
 /// sync, those that it removes do not count: it could never end without the full ones.
 fn drop_spared_followers(
+    controller: &Controller,
     image: &MetadataImage,
     topic: &TopicImage,
     isr: &mut Vec<NodeId>,
@@ -263,17 +269,18 @@ fn drop_spared_followers(
 ) {
     let min_isr = image.min_isr(&topic.name, before);
     let spared = || {
-        image
-            .brokers()
-            .filter(|broker| broker.is_spared(&topic.name))
+        image.brokers().filter_map(|broker| {
+            let least = controller.isr_min_without(broker, &topic.name, before.leader, min_isr)?;
+            Some((broker.node, least))
+        })
     };
     let (former, target) = (before.former_replicas(), before.target_replicas());
     let is_ending = (target.iter()).all(|node| former.contains(node) || isr.contains(node));
     let counts = |node: &&NodeId| !is_ending || target.contains(node);
     for is_member in [false, true] {
-        for node in spared().map(|broker| broker.node) {
+        for (node, least) in spared() {
             let is_chosen = before.leader != Some(node) && before.isr.contains(&node) == is_member;
-            if is_chosen && isr.iter().filter(counts).count() > min_isr {
+            if is_chosen && isr.iter().filter(counts).count() > least {
                 isr.retain(|other| *other != node);
             }
         }

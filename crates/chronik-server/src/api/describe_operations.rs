@@ -47,7 +47,7 @@ impl Handler for DescribeOperations {
         let (image, config) = (&*survey.image, &*context.node.config);
         let settings = BrokerSettings { image, config };
         let mut moves = moves(&survey);
-        let nodes = nodes(&survey, &moves);
+        let nodes = nodes(&context, &survey, &moves);
         moves.retain(|_| request.include_moves);
         DescribeOperationsResponse {
             error_code: match survey.is_current {
@@ -107,7 +107,7 @@ fn moves(survey: &Survey) -> Vec<DescribedMove> {
     moves
 }
 
-fn nodes(survey: &Survey, moves: &[DescribedMove]) -> Vec<OperatedNode> {
+fn nodes(context: &Context, survey: &Survey, moves: &[DescribedMove]) -> Vec<OperatedNode> {
     let image = &survey.image;
     let mut leaders: BTreeMap<NodeId, usize> = BTreeMap::new();
     let states = image.topics().flat_map(|topic| topic.partitions());
@@ -134,12 +134,13 @@ fn nodes(survey: &Survey, moves: &[DescribedMove]) -> Vec<OperatedNode> {
             out_of_sync_replicas: count(image.out_of_sync_replicas(node)),
             restart_blockers: blockers.into_iter().map(Str::from).collect(),
             stall: message(drain_stall(survey, node, moves)),
-            disk_faults: (image
-                .broker(node)
-                .and_then(|broker| broker.disk_fault)
-                .into_iter())
-            .map(|fault| Str::from(format!("has a disk fault ({}): {fault}", fault.name())))
-            .collect(),
+            disk_faults: Vec::from_iter(
+                context
+                    .node
+                    .cluster_health
+                    .disk_fault_text(image, node)
+                    .map(Str::from),
+            ),
             aside_cause: image
                 .broker(node)
                 .and_then(|broker| broker.aside)

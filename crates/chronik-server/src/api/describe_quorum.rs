@@ -82,7 +82,7 @@ impl Handler for DescribeQuorum {
             let budgets = Box::pin(node.budget_usage()).await;
             response.image = Some(NodeImage {
                 budgets: budgets.iter().map(budget).collect(),
-                links: node.progress.faulty_links(),
+                links: node.cluster_health.faulty_links(),
                 stalled_partitions: stalled_partitions(&context),
                 cut_off: node.health.cut_off_since().is_some(),
                 ..image_of(node)
@@ -194,7 +194,7 @@ fn nodes(quorum: &Quorum) -> Vec<Node> {
 /// Only those of topics that the client may describe.
 fn stalled_partitions(context: &Context) -> Vec<StalledPartition> {
     let image = context.node.image();
-    let stalled = context.node.progress.stalled_partitions().into_iter();
+    let stalled = context.node.cluster_health.stalled_partitions().into_iter();
     stalled
         .filter(|(partition, _)| {
             context

@@ -153,11 +153,7 @@ fn find(context: &Context, key_type: i8, key: &str) -> Result<BrokerView, Missin
     let leader = topic
         .zip(partition.ok())
         .and_then(|(topic, partition)| topic.partition(partition))
-        .and_then(|state| {
-            context
-                .redirected_coordinator(&image, state)
-                .or(state.leader)
-        })
+        .and_then(|state| state.leader)
         .ok_or_else(unavailable)?;
     node.broker(&image, leader, &context.connection.listener)
         .ok_or_else(unavailable)

@@ -65,7 +65,7 @@ impl Handler for Metadata {
         let mut topics: Vec<MetadataResponseTopic> = if wants_all {
             context
                 .visible_topics(&image)
-                .map(|topic| describe(&context, &image, topic))
+                .map(|topic| describe(&image, topic))
                 .collect()
         } else {
             asked
@@ -93,12 +93,9 @@ impl Handler for Metadata {
         let mut listed_if_fenced = BTreeSet::new();
         listed_if_fenced.extend(lists_itself.then_some(node.config.node_id.get()));
         if context.is_cut_off() {
-            let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-            listed_if_fenced.extend(partitions.map(|partition| partition.leader_id));
             listed_if_fenced.insert(controller_id);
         }
         let mut response = MetadataResponse {
-            throttle_time_ms: context.redirect_throttle_ms(),
             brokers: brokers(&context, &image, wants_all, &listed_if_fenced),
             cluster_id: context.node.cluster_id().map(|id| id.to_string().into()),
             controller_id,
@@ -187,7 +184,7 @@ fn answer(
 ) -> MetadataResponseTopic {
     let name = asked.name.as_ref();
     let code = match (context.resolve_topic(image, key_of(&asked)), name) {
-        (Ok(topic), _) => return describe(context, image, topic),
+        (Ok(topic), _) => return describe(image, topic),
         (Err(ErrorCode::UnknownTopicOrPartition), Some(name)) if uncreatable.contains(name) => {
             ErrorCode::TopicAuthorizationFailed
         }
@@ -200,7 +197,7 @@ fn answer(
         (Err(code), _) => code,
     };
     // The topic may have been created after this node was cut off.
-    context.note_unserved();
+    context.note_unknown_topic();
     MetadataResponseTopic {
         error_code: code.code(),
         name: asked.name,
@@ -209,8 +206,7 @@ fn answer(
     }
 }
 
-fn describe(context: &Context, image: &MetadataImage, topic: &TopicImage) -> MetadataResponseTopic {
-    let is_cut_off = context.is_cut_off();
+fn describe(image: &MetadataImage, topic: &TopicImage) -> MetadataResponseTopic {
     MetadataResponseTopic {
         name: Some(topic.name.as_str().into()),
         topic_id: topic.id.get(),
@@ -218,13 +214,7 @@ fn describe(context: &Context, image: &MetadataImage, topic: &TopicImage) -> Met
         partitions: topic
             .partitions()
             .map(|(id, state)| {
-                let mut leader = state.leader.filter(|leader| image.is_active(*leader));
-                if is_cut_off {
-                    leader = context
-                        .redirected_leader(image, (topic.id, id), state)
-                        .or(leader)
-                        .filter(|_| !context.withholds_leader(state));
-                }
+                let leader = state.leader.filter(|leader| image.is_active(*leader));
                 let code = match leader {
                     Some(_) => ErrorCode::None,
                     None => ErrorCode::LeaderNotAvailable,

@@ -24,10 +24,10 @@ use chronik_protocol::generated::produce_response::{
     ProduceResponse, TopicProduceResponse,
 };
 use chronik_replication::Acks;
+use chronik_replication::health::steering::PATIENCE;
 use chronik_types::{ErrorCode, Instant, NodeId, PartitionId, TopicId};
 
 use super::access::TopicKey;
-use super::steering::PATIENCE;
 use super::{Access, Completed, Context, Handled, Handler, message};
 use crate::append::append_batch;
 use crate::broker::refused_batches::SequencedBatch;
@@ -79,16 +79,25 @@ impl Handler for Produce {
             hints: BTreeSet::new(),
             waiting: Vec::new(),
             refused: Vec::new(),
-            is_current: !context.is_cut_off(),
-            is_turned_away: false,
-            is_stuck: space.is_none(),
+            standing: if space.is_none() {
+                Standing::Stuck
+            } else if context.is_cut_off() {
+                Standing::Outdated
+            } else {
+                Standing::Current
+            },
         };
         let mut response = ProduceResponse {
             responses: writer.topics(&request.topic_data).await,
             ..ProduceResponse::default()
         };
-        if !writer.refused.is_empty() && !writer.is_turned_away {
-            writer.is_current = context.node.wait_for_read_barrier().await;
+        if !writer.refused.is_empty() && writer.standing < Standing::TurningAway {
+            let is_current = context.node.wait_for_read_barrier().await;
+            writer.standing = if is_current {
+                Standing::Current
+            } else {
+                Standing::Outdated
+            };
             writer
                 .retry_refused(&request.topic_data, &mut response.responses)
                 .await;
@@ -226,12 +235,19 @@ struct Writer<'a> {
     waiting: Vec<Waiting>,
     /// The partitions whose errors may be due to outdated metadata.
     refused: Vec<RequestIndex>,
-    /// False if this node's metadata may be outdated, so that another node may be the leader.
-    is_current: bool,
-    /// Whether a batch was refused because this node is cut off, which no read barrier changes.
-    is_turned_away: bool,
-    /// Whether this node is cut off, and its journal or the transaction coordinator does not serve the request.
-    is_stuck: bool,
+    standing: Standing,
+}
+
+/// How sure this node is that it still leads, from sure to hopeless.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    Current,
+    /// Its metadata may be outdated, so that another node may be the leader.
+    Outdated,
+    /// It is cut off and has refused a batch for that, which no read barrier changes.
+    TurningAway,
+    /// It is cut off, and its journal or the transaction coordinator does not serve the request.
+    Stuck,
 }
 
 impl Writer<'_> {
@@ -310,7 +326,9 @@ impl Writer<'_> {
             let verified = verified.filter(|verified| {
                 verified.values().all(Result::is_ok) || !self.context.is_cut_off()
             });
-            self.is_stuck |= verified.is_none();
+            if verified.is_none() {
+                self.standing = Standing::Stuck;
+            }
             self.verified = verified.unwrap_or_default();
         }
     }
@@ -392,15 +410,15 @@ impl Writer<'_> {
         sequenced: Option<SequencedBatch>,
     ) -> PartitionProduceResponse {
         let number = PartitionId::new(data.index);
-        if self.is_stuck {
-            self.context.redirect((topic, number));
+        if self.standing == Standing::Stuck {
+            self.context.note_stuck_write();
         }
-        if self.is_stuck
+        if self.standing == Standing::Stuck
             || self
                 .context
                 .turns_away_write((topic, number), self.acks.unwrap_or(Acks::All))
         {
-            self.is_turned_away = true;
+            self.standing = self.standing.max(Standing::TurningAway);
             return failed(
                 data.index,
                 ErrorCode::NotLeaderOrFollower,
@@ -476,7 +494,7 @@ impl Writer<'_> {
             Failure {
                 code: ErrorCode::OutOfOrderSequenceNumber,
                 ..
-            } if !self.is_current => Failure {
+            } if self.standing != Standing::Current => Failure {
                 code: ErrorCode::NotLeaderOrFollower,
                 text: None,
             },

@@ -372,7 +372,7 @@ fn probe(context: &PeerContext, peer: Identity, request: &Request) -> Result<Byt
     }
     context
         .node
-        .progress
+        .cluster_health
         .respond(peer.member.node_id, &request.body)
         .map_err(|error| error.to_string())
 }
@@ -457,7 +457,7 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
         Some(PeerApiKey::WallClock) => Ok(clock_check::respond(&context.node.env.clock)),
         Some(PeerApiKey::LogEnds) => context.node.serve_log_ends(body),
         Some(PeerApiKey::LogTails) => log_tails::respond(&context.node, body),
-        Some(PeerApiKey::DiskLatency) => Ok(context.node.disk_health.respond()),
+        Some(PeerApiKey::DiskLatency) => Ok(context.node.cluster_health.disk.respond()),
         Some(PeerApiKey::LogBounds) => context.node.serve_log_bounds(body),
         Some(PeerApiKey::Survey) => Ok(context.recovery.answer_survey()),
         Some(PeerApiKey::ReserveRecovery) => context.recovery.reserve_for(peer.member.node_id),

@@ -28,6 +28,7 @@ use chronik_controller::{
 };
 use chronik_io::{Clock, Env, Rng, task};
 use chronik_raft::{Applied, Leadership, Member, ProposeError, RaftNode};
+use chronik_replication::health::Assessment;
 use chronik_types::{BrokerEpoch, Instant, LogIndex, NodeId};
 use chronik_variants::BrokenVariant;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -35,6 +36,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::change_log::Changes;
 use crate::metadata::controller_error::ControllerError;
+use crate::metadata::successor::Successors;
 
 /// Requests that may wait for the controller's task.
 const QUEUE: usize = 1024;
@@ -85,6 +87,7 @@ pub(crate) fn start(
     raft: &RaftNode,
     controller: Controller,
     sessions: Arc<BrokerSessions>,
+    assessment: watch::Receiver<Assessment>,
 ) -> ControllerQueue {
     let (queue, submissions) = mpsc::channel(QUEUE);
     let runtime = Runtime {
@@ -94,6 +97,8 @@ pub(crate) fn start(
         random: Entropy(env.rng.clone()),
         clock: env.clock.clone(),
         sessions,
+        successors: Successors::new(raft.clone(), assessment.clone()),
+        assessment,
         submissions,
         queued: VecDeque::new(),
         attempts: Attempts::default(),
@@ -110,6 +115,8 @@ struct Runtime {
     random: Entropy,
     clock: Clock,
     sessions: Arc<BrokerSessions>,
+    successors: Successors,
+    assessment: watch::Receiver<Assessment>,
     submissions: mpsc::Receiver<Submission>,
     /// Received requests that are not in any entry yet. They are kept across terms.
     queued: VecDeque<Submission>,
@@ -203,7 +210,7 @@ impl Runtime {
                 .note_quorum_contact(contact_ago.unwrap_or_default());
             let (expired, next_check) = self.sessions.expired(&image, self.clock.now());
             if !expired.is_empty()
-                && let Some(successor) = self.successor_if_unreachable(&image)
+                && let Some(successor) = self.successor_if_unreachable()
             {
                 return self.hand_over(successor).await;
             }
@@ -314,7 +321,7 @@ impl Runtime {
     }
 
     /// The voter to hand over to, if a majority of the voters respond to Raft and their heartbeats do not arrive.
-    fn successor_if_unreachable(&self, image: &MetadataImage) -> Option<Member> {
+    fn successor_if_unreachable(&self) -> Option<Member> {
         let now = self.clock.now();
         let mut voters = self.raft.metrics().members;
         voters.retain(|member| member.voter);
@@ -335,15 +342,11 @@ impl Runtime {
                 && self.sessions.is_unheard(voter.member.node_id, now)
                 && !self.has_queued_registration(voter.member.node_id)
         });
-        // The previous controller may have handed over for the same reason.
-        let previous = self.raft.last_other_leader().map(|(member, _)| member);
-        let successor = voters.iter().max_by_key(|voter| {
-            let is_fit = image
-                .broker(voter.member.node_id)
-                .is_some_and(|broker| broker.is_active() && broker.is_healthy());
-            (is_fit, Some(voter.member) != previous, voter.matched)
-        })?;
-        (voters.len() >= majority).then_some(successor.member)
+        if voters.len() < majority {
+            return None;
+        }
+        self.successors
+            .best(|candidate| voters.iter().any(|voter| voter.member == candidate.member))
     }
 
     fn has_queued_registration(&self, node: NodeId) -> bool {
@@ -427,6 +430,8 @@ impl Runtime {
         let voters = members.filter(|member| member.voter);
         self.controller
             .set_voters(voters.map(|voter| voter.member.node_id));
+        self.controller
+            .set_holdups(self.assessment.borrow().holdups.clone());
         let mut batch = DecisionBatch::new(&self.controller, image);
         let (mut decided, mut changes) = (Vec::new(), Vec::new());
         while let Some(submission) = self.queued.pop_front() {
@@ -599,7 +604,8 @@ mod tests {
             Duration::from_secs(2),
         )));
         let controller = Controller::new(ControllerSettings::default());
-        let queue = start(&env, &raft, controller, Arc::clone(&sessions));
+        let assessment = watch::channel(Assessment::default()).1;
+        let queue = start(&env, &raft, controller, Arc::clone(&sessions), assessment);
 
         let cluster_id = ClusterId::new(ID);
         let form = CreateCluster {

@@ -25,6 +25,8 @@ use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{BrokerEpoch, CollectBTree, DirectoryId, Instant, NodeId};
 use tokio::sync::watch;
 
+use super::successor::Successors;
+
 use crate::metadata::controller_client::REPLACED;
 use crate::metadata::quorum::LEADER_CONTACT_TIMEOUT;
 use crate::peer::{Channel, PeerApiKey, Peers};
@@ -242,6 +244,7 @@ pub(crate) async fn run(
     clock: Clock,
     mut images: watch::Receiver<Arc<MetadataImage>>,
     raft: RaftNode,
+    successors: Successors,
 ) {
     let mut leadership = raft.leadership();
     // Learners that have not registered, and since when they are known.
@@ -275,8 +278,11 @@ pub(crate) async fn run(
         };
         let change = is_local.then(|| {
             let intent = |node| image.node_intent(node);
-            next_change(&quorum, &directory, &is_gone)
-                .or_else(|| voters::next_change(&quorum, &intent, &is_serving))
+            next_change(&quorum, &directory, &is_gone).or_else(|| {
+                voters::next_change(&quorum, &intent, &is_serving, &|is_eligible| {
+                    successors.best(is_eligible)
+                })
+            })
         });
         if let Some(change) = change.flatten() {
             let is_broker =

@@ -9,6 +9,7 @@ use chronik_raft::RaftNode;
 
 use crate::listener::internal_client::InternalClient;
 use crate::metadata::broker_sessions::BrokerSessions;
+use crate::metadata::successor::Successors;
 use crate::metadata::{clock_check, lost_voters, membership};
 use crate::services::Services;
 use crate::tasks::lifecycle::{self, PreviousRun};
@@ -27,20 +28,8 @@ pub(super) fn spawn_cluster_tasks(
     previous_run: &Arc<PreviousRun>,
     tasks: &mut Owners,
 ) {
-    // Once a second with the default session.
-    let (own, quorum, interval) = (
-        Arc::clone(services),
-        raft.clone(),
-        sessions.timing().stall_max / 7,
-    );
-    tasks.spawn("disk health", async move {
-        own.disk_health.run(quorum, interval).await
-    });
-    let progress = || Arc::clone(&services.progress);
-    tasks.spawn(
-        "progress",
-        progress().run(raft.clone(), sessions.timing().timeout),
-    );
+    let health = || Arc::clone(&services.cluster_health);
+    tasks.spawn("health", health().run(raft.clone(), sessions.timing()));
     let broker = &services.broker;
     let (env, replicas) = (&broker.env, &broker.replicas);
     let node = || Arc::clone(broker);
@@ -56,9 +45,15 @@ pub(super) fn spawn_cluster_tasks(
         liveness_probe::probe_suspects(node(), sessions),
     );
     tasks.spawn("alter partition", alter_partition::run(node()));
-    let membership = membership::run(env.clock.clone(), broker.image.clone(), raft.clone());
+    let successors = Successors::new(raft.clone(), broker.assessment.subscribe());
+    let membership = membership::run(
+        env.clock.clone(),
+        broker.image.clone(),
+        raft.clone(),
+        successors,
+    );
     tasks.spawn("membership", membership);
-    let maintenance = partition_maintenance::run(node(), progress(), raft.clone());
+    let maintenance = partition_maintenance::run(node(), health(), raft.clone());
     tasks.spawn("partition maintenance", maintenance);
     let high_watermarks = Arc::clone(&replicas.replication().high_watermarks);
     tasks.spawn(

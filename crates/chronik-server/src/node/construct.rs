@@ -1,7 +1,6 @@
 //! The stages of a start, each built from the earlier ones: setup, storage, cluster, broker.
 
 use crate::diagnostics::{Diagnostics, EventLog, Receivers};
-use crate::progress::Progress;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
@@ -14,6 +13,7 @@ use chronik_io::task::{self, Owners};
 use chronik_io::{Env, WallReference};
 use chronik_log::LogManager;
 use chronik_raft::{Member, RaftNode, RaftOptions, RaftTiming};
+use chronik_replication::health::Assessment;
 use chronik_security::Security;
 use chronik_security::audit::Audit;
 use chronik_security::oidc::{self, Oidc};
@@ -36,7 +36,7 @@ use crate::broker::producer_ids::ProducerIds;
 use crate::broker::{Addresses, Broker, Refusals};
 use crate::coordinator::registry::RegistryCoordinator;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
-use crate::disk_health::DiskHealth;
+use crate::health::ClusterHealth;
 use crate::listener::http::gateway::Console;
 use crate::listener::http::{self, Pages};
 use crate::listener::{self, peer::PeerContext};
@@ -312,6 +312,7 @@ struct Cluster {
     raft: RaftNode,
     controller: ControllerQueue,
     sessions: Arc<BrokerSessions>,
+    assessment: watch::Sender<Assessment>,
     formation: Formation,
     broker_epoch: watch::Sender<Option<BrokerEpoch>>,
     kafka_listeners: Vec<TcpListener>,
@@ -344,11 +345,13 @@ impl Cluster {
             Some(_) => config.broker_sessions,
             None => config.broker_sessions.without_peers(),
         }));
+        let assessment = watch::Sender::default();
         let controller = controller_runtime::start(
             env,
             &raft,
             controller_of(config, storage),
             Arc::clone(&sessions),
+            assessment.subscribe(),
         );
         let broker_epoch = watch::Sender::new(None);
         let formation = Formation::new(
@@ -375,6 +378,7 @@ impl Cluster {
             raft,
             controller,
             sessions,
+            assessment,
             formation,
             broker_epoch,
             kafka_listeners,
@@ -468,6 +472,7 @@ fn broker(
         ),
         quorum: QuorumClient::new(raft.clone(), Arc::clone(peers)),
         recovery: Arc::new(recovery),
+        assessment: cluster.assessment.clone(),
         peers: Arc::clone(peers),
         metrics: Metrics::new(),
         history: History::default(),
@@ -511,8 +516,7 @@ fn services(
             events,
             receivers,
         )),
-        disk_health: DiskHealth::new(Arc::clone(broker)),
-        progress: Arc::new(Progress::new(Arc::clone(broker))),
+        cluster_health: Arc::new(ClusterHealth::new(Arc::clone(broker))),
         shares: Arc::new(shares),
         tables: Tables::new(Arc::clone(broker), tables),
         remote,

@@ -32,7 +32,9 @@ use std::time::Duration;
 use chronik_controller::{BrokerRegistration, MetadataImage};
 use chronik_io::Clock;
 use chronik_io::sync::RwLock;
-use chronik_types::{BrokerEpoch, CollectBTree, NodeId, PartitionId, TopicId, TopicName};
+use chronik_types::{
+    BrokerEpoch, CollectBTree, DiskFault, NodeId, PartitionId, TopicId, TopicName,
+};
 
 pub(crate) use bulk::{BulkTransfers, Transfer};
 pub(crate) use deadlines::Deadlines;
@@ -65,6 +67,8 @@ pub(crate) struct Replication {
     without_fault: RwLock<LiveBrokers>,
     /// The brokers of `without_fault` whose disks are not full.
     with_disk_space: RwLock<LiveBrokers>,
+    /// Those that have stepped aside and can still store records.
+    slow: RwLock<LiveBrokers>,
     /// The live brokers whose disks are full.
     full: RwLock<Vec<NodeId>>,
     recently_fenced: RwLock<RecentlyFenced>,
@@ -105,6 +109,7 @@ impl Replication {
             bulk: BulkTransfers::default(),
             without_fault: RwLock::default(),
             with_disk_space: RwLock::default(),
+            slow: RwLock::default(),
             full: RwLock::default(),
             recently_fenced: RwLock::default(),
             proposals: Proposals::default(),
@@ -136,6 +141,15 @@ impl Replication {
         }
         let with_disk_space = self.with_disk_space.read();
         Arc::clone(&with_disk_space)
+    }
+
+    /// The brokers that may join an ISR of one member: a slow copy is better than none.
+    pub(crate) fn second_copy_brokers(&self, topic: &TopicName) -> LiveBrokers {
+        let mut brokers = self.isr_eligible_brokers(topic);
+        for (node, broker_epoch) in self.slow.read().iter() {
+            Arc::make_mut(&mut brokers).insert(*node, *broker_epoch);
+        }
+        brokers
     }
 
     /// Includes brokers with a full disk, which keep their records and may still be in sync.
@@ -177,6 +191,12 @@ impl Replication {
             &self.without_fault,
             without_fault.map(broker_epoch).collect_btree(),
         );
+        let slow = active().filter(|broker| {
+            broker.has_fault()
+                && !broker.disk_full
+                && broker.disk_fault.is_none_or(DiskFault::is_slowness)
+        });
+        set(&self.slow, slow.map(broker_epoch).collect_btree());
         let with_disk_space = active().filter(|broker| broker.is_healthy());
         set(
             &self.with_disk_space,

@@ -34,6 +34,7 @@ use crate::broker::Broker;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_error::ControllerError;
 use crate::metadata::duplicate_node_id::{Duplicate, end_as_replaced};
+use crate::metadata::successor::Successors;
 use crate::peer;
 use crate::telemetry::health::Stage;
 
@@ -252,13 +253,9 @@ pub(crate) async fn leave(node: &Broker, raft: &RaftNode) {
             );
         }
         let mut leadership = raft.leadership();
-        let is_local = leadership.borrow().is_local;
-        let members = raft.metrics().members.into_iter();
-        let heir = members
-            .filter(|m| is_local && m.voter && others.contains(&m.member.node_id))
-            .max_by_key(|m| m.matched);
-        if let Some(heir) = heir {
-            raft.transfer_leadership(heir.member).await;
+        let successors = Successors::new(raft.clone(), node.assessment.subscribe());
+        if let Some(successor) = successors.best(|voter| others.contains(&voter.member.node_id)) {
+            raft.transfer_leadership(successor).await;
             // An error says that Raft has ended.
             let _ = leadership.wait_for(|now| !now.is_local).await;
         }

@@ -8,22 +8,21 @@
 use std::sync::Arc;
 
 use chronik_controller::{
-    ControllerRequest, ControllerResponse, ElectLeaders, ElectionType, MetadataImage,
-    WantedReplicas, registry_topic,
+    ControllerRequest, ControllerResponse, MetadataImage, WantedReplicas, registry_topic,
 };
 use chronik_raft::RaftNode;
 use chronik_settings::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use chronik_types::NodeId;
 
 use crate::broker::Broker;
-use crate::progress::Progress;
+use crate::health::{ClusterHealth, elect_preferred_leaders};
 
 /// Runs for ever.
-pub(crate) async fn run(node: Arc<Broker>, progress: Arc<Progress>, raft: RaftNode) {
+pub(crate) async fn run(node: Arc<Broker>, health: Arc<ClusterHealth>, raft: RaftNode) {
     let offsets = node.config.groups.offsets_replication_factor;
     let transactions = node.config.transactions.log_replication_factor;
     tokio::join!(
-        balance(&node, &progress, &raft),
+        balance(&node, &health, &raft),
         raise(&node, &raft, CONSUMER_OFFSETS, offsets),
         raise(&node, &raft, TRANSACTION_STATE, transactions),
         raise(&node, &raft, registry_topic::TOPIC, offsets),
@@ -34,7 +33,7 @@ pub(crate) async fn run(node: Arc<Broker>, progress: Arc<Progress>, raft: RaftNo
 const STABLE_INTERVALS: u32 = 3;
 
 /// Gives leaderships back to the replicas that are to have them.
-async fn balance(node: &Broker, progress: &Progress, raft: &RaftNode) {
+async fn balance(node: &Broker, health: &ClusterHealth, raft: &RaftNode) {
     let (clock, interval) = (&node.env.clock, node.config.leader_balance_interval);
     if !node.config.leader_balance {
         return;
@@ -42,7 +41,7 @@ async fn balance(node: &Broker, progress: &Progress, raft: &RaftNode) {
     loop {
         clock.sleep_until(clock.now() + interval).await;
         let mut are_more = raft.leadership().borrow().is_local;
-        let relapsing = progress.relapsing(interval * STABLE_INTERVALS);
+        let relapsing = health.relapsing(interval * STABLE_INTERVALS);
         if are_more && !relapsing.is_empty() {
             balance_except(node, &relapsing).await;
             continue;
@@ -69,32 +68,10 @@ async fn balance(node: &Broker, progress: &Progress, raft: &RaftNode) {
 
 /// Elects the preferred leaders that are not on these brokers.
 async fn balance_except(node: &Broker, relapsing: &[NodeId]) {
-    const PARTITIONS_PER_REQUEST: usize = 1000;
     for broker in relapsing {
         tracing::info!(event = "leader_balance_postponed", node = %broker, "a broker has stepped aside or dropped out repeatedly; its leaderships return once it has been stable");
     }
-    let mut partitions = Vec::new();
-    for topic in node.image().topics() {
-        let due = topic.partitions().filter(|(_, state)| {
-            state
-                .leader
-                .zip(state.preferred_leader())
-                .is_some_and(|(leader, preferred)| {
-                    leader != preferred && !relapsing.contains(&preferred)
-                })
-        });
-        partitions.extend(due.map(|(id, _)| (topic.name.to_string(), vec![id])));
-    }
-    for part in partitions.chunks(PARTITIONS_PER_REQUEST) {
-        let request = ElectLeaders {
-            kind: ElectionType::Preferred,
-            topics: Some(part.to_vec()),
-            log_ends: None,
-        };
-        if node.controller.submit(request).await.is_err() {
-            return;
-        }
-    }
+    elect_preferred_leaders(node, |preferred| !relapsing.contains(&preferred)).await;
 }
 
 /// Adds replicas to a coordinator's topic when the cluster has grown.

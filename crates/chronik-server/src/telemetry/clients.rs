@@ -206,6 +206,10 @@ impl Clients {
 }
 
 impl ClientActivity {
+    pub(crate) fn connected_at(&self) -> Instant {
+        self.entry.lock().usage.connected
+    }
+
     /// Counts a request. Only the first requests of a connection allocate.
     pub(crate) fn record(&self, request: &ClientRequest<'_>) {
         let Entry {

@@ -155,7 +155,7 @@ fn add_sync_histogram(scrape: &mut Scrape, logs: &LogStats) {
     let bounds = SYNC_MICROS_BOUNDS
         .map(seconds)
         .into_iter()
-        .chain([f64::MAX]);
+        .chain([f64::INFINITY]);
     let histogram = Value::Histogram {
         sum: seconds(logs.sync_micros),
         buckets: bounds.zip(logs.sync_buckets.iter().copied()).collect(),

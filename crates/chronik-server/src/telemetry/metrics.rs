@@ -196,6 +196,11 @@ impl Metrics {
         self.bytes_out.inc_by(bytes as u64);
     }
 
+    /// The bytes of all responses so far.
+    pub(crate) fn total_bytes_out(&self) -> u64 {
+        self.bytes_out.get()
+    }
+
     pub(crate) fn produced(&self, bytes: usize) {
         self.produced_bytes.inc_by(bytes as u64);
     }

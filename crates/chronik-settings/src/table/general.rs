@@ -407,6 +407,12 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Time for which compaction keeps tombstones and transaction markers for a replica that is down or makes no progress, in milliseconds. A replica that returns later is rebuilt from its leader.",
     ),
     plain(
+        "chronik.step.aside.enable",
+        "true",
+        Kind::Bool,
+        "Whether a node that holds up the others steps aside, and whether a node that is cut off sends its clients to other nodes. Faults are reported either way.",
+    ),
+    plain(
         "chronik.moves.bytes.per.second",
         "52428800",
         Kind::Int(0, i64::MAX),

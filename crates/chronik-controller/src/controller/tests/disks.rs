@@ -1,7 +1,7 @@
 //! Disk faults, and elections by log ends.
 
 use chronik_types::codec::{Reader, Writer};
-use chronik_types::{AsideCause, ChronikVersion, DiskFault, Offset};
+use chronik_types::{AsideCause, ChronikVersion, DiskFault, Holdup, Offset};
 
 use super::*;
 use crate::{ChosenLeader, LogEnd, LogTail};
@@ -196,4 +196,29 @@ fn the_stored_record_of_a_broker_that_steps_aside_is_read_and_needs_level_20() {
     world.start(1);
     world.status(1, ASIDE);
     assert!(world.image.broker(node(1)).unwrap().is_healthy());
+}
+
+#[test]
+fn a_broker_leaves_only_the_isrs_that_it_holds_up_and_a_second_copy_only_if_it_cannot_replicate() {
+    let mut world = World::of_nodes(4);
+    world.manual("other", &[1, 2, 4]);
+    world.manual("led", &[4, 1, 2]);
+    world.manual("held_up", &[3, 4, 1]);
+    world.manual("pair", &[3, 4]);
+    let mut step_aside = |holdup| {
+        world
+            .controller
+            .set_holdups([(node(4), [(node(3), holdup)].into())].into());
+        world.status(4, ASIDE);
+        ["other", "led", "held_up", "pair"].map(|topic| world.leader_and_isr(topic))
+    };
+    let mut expected = [
+        (Some(1), vec![1, 2, 4]),
+        (Some(1), vec![4, 1, 2]),
+        (Some(3), vec![3, 1]),
+        (Some(3), vec![3, 4]),
+    ];
+    assert_eq!(step_aside(Holdup::Slow), expected);
+    expected[3].1 = vec![3];
+    assert_eq!(step_aside(Holdup::Stopped), expected);
 }

@@ -61,7 +61,8 @@ impl World {
             for (partition, state) in topic.partitions() {
                 let leader = state.leader.expect("led");
                 let may_join = |node: &&NodeId| {
-                    self.image.is_active(**node) && may_follow(&self.image, &topic, state, **node)
+                    self.image.is_active(**node)
+                        && may_follow(&self.controller, &self.image, &topic, state, **node)
                 };
                 let live = state.replicas.iter().filter(may_join);
                 let item = AlterPartitionItem {

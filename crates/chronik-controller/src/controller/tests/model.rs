@@ -189,7 +189,7 @@ impl Model {
             let members = state.replicas.iter().enumerate().filter(|(at, member)| {
                 let caught_up = has_all(member)
                     && image.is_active(**member)
-                    && may_follow(&image, topic, &state, **member);
+                    && may_follow(&self.world.controller, &image, topic, &state, **member);
                 **member == leader || (caught_up && (wanted >> at) & 1 == 1)
             });
             let mut isr: Vec<_> = members.map(|(_, member)| (*member, None)).collect();

@@ -103,13 +103,13 @@ impl<'a> Visitor<'a> {
         let replicated = self.set.indexes().filter_map(|index| {
             let key = self.set.entry(index).watch.as_ref()?.partition()?.key();
             (!self.set.unserved().contains(&index) && self.context.is_replicated(key))
-                .then_some((index, key))
+                .then_some(index)
         });
-        let (indexes, keys): (Vec<_>, Vec<_>) = replicated.unzip();
+        let indexes: Vec<_> = replicated.collect();
         let has_records = indexes
             .iter()
             .any(|index| self.set.entry(*index).status().backlog_bytes() > 0);
-        if self.context.turns_away_fetch(&keys, has_records) {
+        if !indexes.is_empty() && self.context.turns_away_fetch(has_records) {
             for index in indexes {
                 self.set.fail(index, ErrorCode::NotLeaderOrFollower, None);
             }

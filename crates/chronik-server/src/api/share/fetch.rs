@@ -181,7 +181,7 @@ impl Exchange<'_> {
             .map(|(key, _)| *key)
             .filter(|key| self.context.is_replicated(*key))
             .collect();
-        if self.context.turns_away_fetch(&keys, has_records) {
+        if !keys.is_empty() && self.context.turns_away_fetch(has_records) {
             for key in keys {
                 self.results
                     .entry(key)

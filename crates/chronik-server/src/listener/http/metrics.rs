@@ -32,8 +32,7 @@ pub(super) async fn render(node: &Services) -> String {
     log_metrics::add_integrity(&mut scrape, &node.replicas.logs().integrity_stats());
     node.groups.add_metrics(&mut scrape, &node.image()).await;
     node.diagnostics.add_metrics(&mut scrape);
-    node.disk_health.add_metrics(&mut scrape);
-    node.progress.add_metrics(&mut scrape);
+    node.cluster_health.add_metrics(&mut scrape);
     node.shares.add_metrics(&mut scrape);
     node.remote.add_metrics(&mut scrape);
     node.tables.add_metrics(&mut scrape);

@@ -16,11 +16,15 @@ use super::{BEHIND_MAX, Change};
 /// A member that has been silent for longer does not count towards a majority.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
+/// Chooses among the voters that its argument accepts.
+type ChooseSuccessor<'a> = &'a dyn Fn(&dyn Fn(&MemberProgress) -> bool) -> Option<Member>;
+
 /// `is_serving` says whether a member is the directory of an active broker.
 pub(super) fn next_change(
     quorum: &QuorumState,
     intent: &dyn Fn(NodeId) -> NodeIntent,
     is_serving: &dyn Fn(&Member) -> bool,
+    choose_successor: ChooseSuccessor<'_>,
 ) -> Option<Change> {
     let leader = quorum.leadership.leader?;
     let last = quorum.last_log.map_or(0, |index| index.get());
@@ -59,13 +63,12 @@ pub(super) fn next_change(
         others.find_map(|old| if_safe(voters.iter().copied().filter(|v| v != old).collect_btree()))
     };
     let handed_over = || {
-        let heirs = members().filter(is_current).filter(|m| {
+        let is_eligible = |m: &MemberProgress| {
             let is_rested = leader_leaves || !intent(m.member.node_id).maintenance;
-            let stays = m.voter && vote(&m.member) != Some(false);
-            should_hand_over && m.member != leader && stays && is_rested && is_serving(&m.member)
-        });
-        let heir = heirs.max_by_key(|m| (!intent(m.member.node_id).maintenance, m.matched));
-        heir.map(|heir| Change::HandOver(heir.member))
+            let stays = vote(&m.member) != Some(false);
+            should_hand_over && is_current(&m) && stays && is_rested && is_serving(&m.member)
+        };
+        choose_successor(&is_eligible).map(Change::HandOver)
     };
     let waiting = is_pending.then_some(Change::NotYet);
     added.or_else(removed).or_else(handed_over).or(waiting)
@@ -92,7 +95,10 @@ mod tests {
             maintenance: node.get() == maintenance,
             ..NodeIntent::default()
         };
-        next_change(&state, &intent, &|_| true)
+        next_change(&state, &intent, &|_| true, &|is_eligible| {
+            let mut others = state.members[1..].iter().filter(|m| m.voter);
+            others.find(|m| is_eligible(m)).map(|m| m.member)
+        })
     }
 
     fn voters(ids: &[i32]) -> Option<Change> {

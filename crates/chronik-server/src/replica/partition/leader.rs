@@ -326,9 +326,10 @@ impl Partition {
     pub(super) fn isr_candidates(&self, state: &mut State, isr: Option<&[NodeId]>) -> LiveBrokers {
         let min_isr = state.rules.min_isr.0;
         let isr = isr.or_else(|| state.leader().ok().map(|leader| leader.isr()));
-        match isr.is_some_and(|isr| isr.len() < min_isr) {
-            true => self.replication.all_live_brokers(),
-            false => self.replication.isr_eligible_brokers(&self.topic),
+        match isr.map(<[NodeId]>::len) {
+            Some(members) if members < min_isr => self.replication.all_live_brokers(),
+            Some(1) => self.replication.second_copy_brokers(&self.topic),
+            Some(_) | None => self.replication.isr_eligible_brokers(&self.topic),
         }
     }
 

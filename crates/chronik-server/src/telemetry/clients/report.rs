@@ -39,6 +39,35 @@ impl Clients {
         clients
     }
 
+    /// The clients that read most now, as a parenthesis for a finding; empty if none reads.
+    pub(crate) fn busiest_readers(&self) -> String {
+        const NAMED_MAX: usize = 3;
+        let measured = self.0.clock.now().since(self.0.table.lock().rounds[1]);
+        let seconds = measured.as_secs_f64().max(0.1);
+        let rate = |usage: &Usage| -> f64 {
+            let reads = usage
+                .topics
+                .iter()
+                .filter(|((_, direction), _)| *direction == Direction::Read);
+            reads
+                .map(|(_, meter)| meter.amount(seconds).per_second)
+                .sum()
+        };
+        let mut readers = self.sums(|_, usage| rate(usage) > 0.0);
+        readers.sort_by_cached_key(|(_, usage)| std::cmp::Reverse(rate(usage) as u64));
+        let named = readers.iter().take(NAMED_MAX).map(|(client, usage)| {
+            format!("{} reads {:.1} MB/s", client.identity(), rate(usage) / 1e6)
+        });
+        let others =
+            (readers.len() > NAMED_MAX).then(|| format!("{} more", readers.len() - NAMED_MAX));
+        let parts: Vec<_> = named.chain(others).collect();
+        if parts.is_empty() {
+            String::new()
+        } else {
+            format!(" [{}]", parts.join("; "))
+        }
+    }
+
     /// The open connections, with their requests by API.
     pub(crate) fn connected(&self) -> Value {
         let (now, clients) = (

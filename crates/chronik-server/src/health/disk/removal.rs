@@ -3,7 +3,7 @@
 //! Writes and syncs of an open file still succeed then, so the node would acknowledge records that no start finds (I1).
 
 use chronik_io::{ExitCode, task};
-use chronik_replication::DiskMonitor;
+use chronik_replication::health::DiskMonitor;
 
 use crate::broker::Broker;
 

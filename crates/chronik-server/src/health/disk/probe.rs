@@ -12,7 +12,7 @@ use bytes::Bytes;
 use chronik_io::fs::{File, OpenMode};
 use chronik_io::sync::Mutex;
 use chronik_io::{Env, WaitCause, is_out_of_space, is_too_many_open_files, task};
-use chronik_replication::DiskLatency;
+use chronik_replication::health::DiskLatency;
 use chronik_types::DiskFault;
 
 use crate::broker::Broker;

@@ -3,19 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_controller::MetadataImage;
 use chronik_metrics::Scrape;
 use chronik_protocol::generated::describe_quorum_response::NodeLink;
 use chronik_types::{AsideCause, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
 use prometheus_client::metrics::MetricType;
 
-use super::Progress;
+use super::ClusterHealth;
 use crate::replica::partition::Partition;
 
 /// A link whose probes have failed for this long is reported, and so is a partition that has committed nothing.
 const REPORTED_AFTER: Duration = Duration::from_secs(3);
 
-impl Progress {
+impl ClusterHealth {
     /// The links from this node that have a fault.
     pub(crate) fn faulty_links(&self) -> Vec<NodeLink> {
         let now = self.node.env.clock.now();
@@ -25,6 +26,11 @@ impl Progress {
                 .broker(node)
                 .is_some_and(|broker| broker.aside.is_some())
         };
+        let me = self.node.config.node_id;
+        let overloaded = self.nodes_with_full_links();
+        let readers = overloaded
+            .contains(&me)
+            .then(|| self.node.clients.busiest_readers());
         let monitor = self.monitor.lock();
         let links = monitor.peers.iter().filter_map(|(id, peer)| {
             let address = self.node.peers.address(*id)?;
@@ -33,7 +39,7 @@ impl Progress {
                 .is_some_and(|since| now.since(since) >= REPORTED_AFTER);
             let is_stalled = monitor
                 .report
-                .waits
+                .health
                 .peers
                 .get(id)
                 .is_some_and(|waits| waits.commits.recent.is_stalled);
@@ -41,11 +47,11 @@ impl Progress {
             let has_own_stalls = peer.report(now).is_some_and(|report| {
                 let waited = monitor
                     .report
-                    .waits
+                    .health
                     .peers
                     .get(id)
                     .map_or(0, |waits| waits.commits.minute.mean_ms);
-                report.waits.own.minute.mean_ms > waited / 4
+                report.health.own.minute.mean_ms > waited / 4
             });
             let (reason, detail, is_problem) = if let Some(failure) =
                 peer.failure().filter(|_| has_lasted)
@@ -57,6 +63,15 @@ impl Progress {
                      network cards, cables and devices between the two"
                 );
                 ("corrupt", detail, true)
+            } else if let Some(readers) = &readers {
+                let detail = format!(
+                    "clients fill the network link of node {me}{readers}. Its partitions stay, because the load would \
+                     follow them; set a consumer_byte_rate quota, or add bandwidth"
+                );
+                ("full", detail, true)
+            } else if overloaded.contains(id) {
+                // That node names its clients.
+                return None;
             } else if peer.link.is_intermittent(now) {
                 (
                     "intermittent",
@@ -69,7 +84,7 @@ impl Progress {
                     "replication waits for it; check for packet loss, the bandwidth and the load"
                         .to_owned(),
                     // Occasional waits for which no node has stepped aside are those of a busy cluster.
-                    is_stalled || [*id, self.node.config.node_id].into_iter().any(is_aside),
+                    is_stalled || [*id, me].into_iter().any(is_aside),
                 )
             } else {
                 let problem = self.node.peers.resolver().problem(&address)?;
@@ -92,6 +107,36 @@ impl Progress {
             .collect()
     }
 
+    fn nodes_with_full_links(&self) -> Vec<NodeId> {
+        let assessment = self.node.assessment.borrow();
+        let overloaded = assessment.overloaded.iter().copied();
+        overloaded
+            .filter(|node| !assessment.disk_faults.contains_key(node))
+            .collect()
+    }
+
+    /// The end of a sentence about a node whose disk has a fault, or that is still aside for one.
+    pub(crate) fn disk_fault_text(&self, image: &MetadataImage, node: NodeId) -> Option<String> {
+        let published = image.broker(node).and_then(|broker| broker.disk_fault);
+        let own = self
+            .disk
+            .fault()
+            .filter(|_| node == self.node.config.node_id);
+        let assessment = self.node.assessment.borrow();
+        let fault = published
+            .or(own)
+            .or_else(|| assessment.disk_faults.get(&node).copied())?;
+        let note = if assessment.overloaded.contains(&node) {
+            "; it keeps its partitions, because the load on its disk follows them"
+        } else {
+            ""
+        };
+        Some(format!(
+            "has a disk fault ({}): {fault}{note}",
+            fault.name()
+        ))
+    }
+
     /// The partitions that this node leads and whose writes do not commit, each with the followers that it waits for.
     pub(crate) fn stalled_partitions(&self) -> Vec<(Arc<Partition>, Vec<NodeId>)> {
         let now = self.node.env.clock.now();
@@ -112,6 +157,7 @@ impl Progress {
     }
 
     pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
+        self.disk.add_metrics(scrape);
         let image = self.node.image();
         let help = "Partitions led by this node whose records have not been committed for 3 s.";
         scrape.gauge(

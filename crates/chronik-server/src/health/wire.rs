@@ -2,22 +2,35 @@
 //!
 //! ```text
 //! report: version u8, option broker epoch u64, metadata end u64, throughput u64, is catching up bool, own waits,
-//!         list of (peer i32, link failure u8, waits for the link, waits for commits), length u32, padding
+//!         list of (peer i32, link failure u8, waits for the link, waits for commits),
+//!         from version 1: disk fault u8, bytes per second to clients u64,
+//!         length u32, padding
 //! waits:  recent window, window of a minute
 //! window: mean in ms u32, is stalled bool
 //! ```
 
 use bytes::Bytes;
-use chronik_replication::progress::{NodeWaits, PeerWaits, Waits, Window};
+use chronik_replication::health::{NodeHealth, PeerWaits, Waits, Window};
 use chronik_types::codec::{DecodeError, Reader, Writer};
-use chronik_types::{BrokerEpoch, CollectBTree, LinkFailure};
+use chronik_types::{BrokerEpoch, CollectBTree, DiskFault, LinkFailure};
 
 use crate::broker::message_format::MessageFormat;
 
-const FORMAT: MessageFormat = MessageFormat {
-    what: "a probe",
-    version: 0,
-};
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Version {
+    First = 0,
+    /// For nodes that support level 26.
+    WithDiskAndClients = 1,
+}
+
+impl Version {
+    const fn format(self) -> MessageFormat {
+        MessageFormat {
+            what: "a probe",
+            version: self as u8,
+        }
+    }
+}
 
 /// What a node tells its peers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -28,24 +41,28 @@ pub(super) struct Report {
     /// The bytes that it sends to followers in half a second; 0 while its commits wait.
     pub(super) prompt_throughput: u64,
     pub(super) is_catching_up: bool,
-    pub(super) waits: NodeWaits,
+    pub(super) health: NodeHealth,
 }
 
 impl Report {
     /// Pads the report to at least `bytes`.
-    pub(super) fn encode(&self, bytes: usize) -> Bytes {
-        FORMAT.encode(|w| {
+    pub(super) fn encode(&self, version: Version, bytes: usize) -> Bytes {
+        version.format().encode(|w| {
             w.option(self.broker_epoch.map(BrokerEpoch::get), Writer::u64);
             w.u64(self.metadata_end);
             w.u64(self.prompt_throughput);
             w.bool(self.is_catching_up);
-            write_waits(w, self.waits.own);
-            w.list(self.waits.peers.iter(), |w, (peer, waits)| {
+            write_waits(w, self.health.own);
+            w.list(self.health.peers.iter(), |w, (peer, waits)| {
                 w.node(*peer);
                 w.u8(waits.failure.map_or(0, |failure| failure as u8));
                 write_waits(w, waits.link);
                 write_waits(w, waits.commits);
             });
+            if version != Version::First {
+                DiskFault::write(self.health.disk_fault, w);
+                w.u64(self.health.client_bytes_per_second);
+            }
             w.sized(|w| {
                 w.bytes
                     .extend_from_slice(&vec![0; bytes.saturating_sub(w.bytes.len())])
@@ -53,7 +70,12 @@ impl Report {
         })
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<(Self, Version), DecodeError> {
+        let version = if bytes.first() == Some(&0) {
+            Version::First
+        } else {
+            Version::WithDiskAndClients
+        };
         let read_peer = |r: &mut Reader<'_>| {
             Ok((
                 r.node()?,
@@ -64,19 +86,24 @@ impl Report {
                 },
             ))
         };
-        FORMAT.decode(bytes, |r| {
-            let report = Self {
+        version.format().decode(bytes, |r| {
+            let mut report = Self {
                 broker_epoch: r.option(Reader::u64)?.map(BrokerEpoch::new),
                 metadata_end: r.u64()?,
                 prompt_throughput: r.u64()?,
                 is_catching_up: r.bool()?,
-                waits: NodeWaits {
+                health: NodeHealth {
                     own: read_waits(r)?,
                     peers: r.list(read_peer)?.into_iter().collect_btree(),
+                    ..NodeHealth::default()
                 },
             };
+            if version != Version::First {
+                report.health.disk_fault = DiskFault::read(r)?;
+                report.health.client_bytes_per_second = r.u64()?;
+            }
             let _padding = r.sized()?;
-            Ok(report)
+            Ok((report, version))
         })
     }
 }
@@ -131,18 +158,32 @@ mod tests {
             link: waits(3),
             commits: waits(5),
         };
-        let report = Report {
+        let mut report = Report {
             broker_epoch: Some(BrokerEpoch::new(7)),
             metadata_end: 9,
             prompt_throughput: 8,
             is_catching_up: true,
-            waits: NodeWaits {
+            health: NodeHealth {
                 own: waits(1),
                 peers: [(NodeId::new(3), peer)].into(),
+                ..NodeHealth::default()
             },
         };
-        assert_eq!(report.encode(0), stored.concat());
-        assert_eq!(report.encode(2000).len(), 2000);
-        assert_eq!(Report::decode(&report.encode(2000)).unwrap(), report);
+        let check = |report: &Report, version, stored: &[u8]| {
+            assert_eq!(report.encode(version, 0), stored);
+            let padded = report.encode(version, 2000);
+            assert_eq!(padded.len(), 2000);
+            assert_eq!(Report::decode(&padded).unwrap(), (report.clone(), version));
+        };
+        check(&report, Version::First, &stored.concat());
+        report.health.disk_fault = Some(DiskFault::SlowReads);
+        report.health.client_bytes_per_second = 10;
+        let newer = [
+            b"\x01",
+            &stored[..4].concat()[1..],
+            b"\x02\0\0\0\0\0\0\0\x0a",
+            stored[4],
+        ];
+        check(&report, Version::WithDiskAndClients, &newer.concat());
     }
 }

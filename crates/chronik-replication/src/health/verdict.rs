@@ -1,30 +1,48 @@
 //! Finds the fewest nodes without which no node waits: a minimum vertex cover of the waits.
 //!
 //! Failed links come first, then lasting stalls, then intermittent ones. For stalls, the cover must also take in every
-//! wait that is nearly as long, so a cluster that is slow as a whole has none.
+//! wait that is nearly as long, so a cluster that is slow as a whole has none. Only a node that is known to have a
+//! slow disk may be left out, for a stall that is twice as long.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use chronik_types::{AsideCause, NodeId};
+use chronik_types::{AsideCause, DiskFault, NodeId};
 use chronik_variants::BrokenVariant;
 
-use super::{ClusterWaits, Waits, Window};
+use super::{ClusterView, Waits, Window};
 
 /// The waits that remain must be this many times shorter than the stall.
-const FACTOR: u16 = 4;
+pub(super) const FACTOR: u16 = 4;
 /// The search takes twice as long with each further node.
 const COVER_MAX: usize = 10;
+
+/// How bad a fault is, in ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Severity {
+    /// A disk that is slower than the others, but causes no stall.
+    SlowDisk,
+    Intermittent,
+    Lasting,
+    /// A link or a disk does not work at all.
+    Failed,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Culprit {
+    pub(super) cause: AsideCause,
+    pub(super) severity: Severity,
+}
 
 /// The nodes that hold up the others.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
     /// At most a minority.
-    pub(super) culprits: BTreeMap<NodeId, AsideCause>,
-    /// The ends of the stalls that no minority explains.
-    pub(super) unresolved: BTreeSet<NodeId>,
+    pub(super) culprits: BTreeMap<NodeId, Culprit>,
+    /// The ends of the failed links that no minority explains. A slow node is not listed: it is no worse than the others.
+    pub(super) unresolved: BTreeMap<NodeId, Severity>,
     /// The two ends of each stall.
-    pub(super) stalls: Vec<[NodeId; 2]>,
+    pub(super) stalls: Vec<([NodeId; 2], Severity)>,
 }
 
 /// The waits of one node for another, or for itself.
@@ -40,6 +58,17 @@ struct Edge {
 impl Edge {
     fn touches(&self, nodes: &[NodeId]) -> bool {
         self.ends.iter().any(|end| nodes.contains(end))
+    }
+
+    /// Of an edge that is stalled.
+    const fn severity(&self) -> Severity {
+        if self.has_failed {
+            Severity::Failed
+        } else if self.waits.recent.is_stalled {
+            Severity::Lasting
+        } else {
+            Severity::Intermittent
+        }
     }
 }
 
@@ -60,8 +89,16 @@ const STEPS: [fn(&Edge) -> Window; 3] = [
 ];
 
 impl Verdict {
-    pub(super) fn of(cluster: &ClusterWaits) -> Self {
-        let edges = edges(cluster);
+    pub(super) fn of(cluster: &ClusterView) -> Self {
+        let all = edges(cluster);
+        // A node whose disk fails steps aside in any case.
+        let has_working_disk =
+            |node: &NodeId| cluster.disk_fault(*node).is_none_or(DiskFault::is_slowness);
+        let edges: Vec<_> = all
+            .iter()
+            .copied()
+            .filter(|edge| edge.ends.iter().all(has_working_disk))
+            .collect();
         let mut verdict = Self::default();
         let mut stalls: Vec<Edge> = Vec::new();
         let mut cover = Vec::new();
@@ -78,20 +115,40 @@ impl Verdict {
             let similar = edges
                 .iter()
                 .filter(|edge| window(edge).mean_ms > longest / FACTOR);
-            let graph: Vec<_> = stalls.iter().chain(similar).copied().collect();
-            if let Some(found) = best_cover(cluster, &graph, &edges) {
+            let mut graph: Vec<_> = stalls.iter().chain(similar).copied().collect();
+            let found = best_cover(cluster, &graph, &all).or_else(|| {
+                graph.retain(|edge| {
+                    let has_slow_disk = edge
+                        .ends
+                        .iter()
+                        .any(|end| cluster.disk_fault(*end).is_some());
+                    !has_slow_disk || edge.touches(&cover) || window(edge).mean_ms > longest / 2
+                });
+                best_cover(cluster, &graph, &all)
+            });
+            if let Some(found) = found {
                 cover = found;
                 cover.retain(|node| stalls.iter().any(|edge| edge.touches(&[*node])));
             }
         }
         for edge in &stalls {
-            verdict.stalls.push(edge.ends);
-            if !edge.touches(&cover) {
-                verdict.unresolved.extend(edge.ends);
+            let severity = edge.severity();
+            verdict.stalls.push((edge.ends, severity));
+            if !edge.touches(&cover)
+                && (edge.has_failed || BrokenVariant::StaysAsideAmongEquals.is_active())
+            {
+                verdict
+                    .unresolved
+                    .extend(edge.ends.map(|end| (end, severity)));
             }
             for node in edge.ends.into_iter().filter(|end| cover.contains(end)) {
-                let cause = verdict.culprits.entry(node).or_insert(edge.cause);
-                *cause = edge.cause.min(*cause);
+                let cause = edge.cause;
+                let culprit = verdict
+                    .culprits
+                    .entry(node)
+                    .or_insert(Culprit { cause, severity });
+                culprit.cause = cause.min(culprit.cause);
+                culprit.severity = severity.max(culprit.severity);
             }
         }
         assert!(
@@ -102,7 +159,7 @@ impl Verdict {
     }
 }
 
-fn edges(cluster: &ClusterWaits) -> Vec<Edge> {
+fn edges(cluster: &ClusterView) -> Vec<Edge> {
     let mut edges = Vec::new();
     for (&node, report) in &cluster.reports {
         let mut add = |ends, cause, has_failed, waits| {
@@ -136,23 +193,19 @@ fn edges(cluster: &ClusterWaits) -> Vec<Edge> {
 }
 
 /// Of the smallest covers, the one that moves the fewest nodes, and then the one with the most waiting.
-fn best_cover(cluster: &ClusterWaits, graph: &[Edge], all: &[Edge]) -> Option<Vec<NodeId>> {
-    let faulty = cluster
-        .brokers
-        .iter()
-        .filter(|(_, broker)| broker.has_disk_fault);
-    let mut chosen: Vec<_> = faulty.map(|(node, _)| *node).collect();
+fn best_cover(cluster: &ClusterView, graph: &[Edge], all: &[Edge]) -> Option<Vec<NodeId>> {
     let mut covers = Vec::new();
-    for size in chosen.len()..=cluster.minority().min(COVER_MAX) {
+    for size in 0..=cluster.minority().min(COVER_MAX) {
         if covers.is_empty() {
-            collect_covers(graph, size, &mut chosen, &mut covers);
+            collect_covers(graph, size, &mut Vec::new(), &mut covers);
         }
     }
     covers.into_iter().max_by_key(|cover| {
         let serving = cover
             .iter()
+            .filter(|node| cluster.disk_fault(**node).is_none())
             .map(|node| &cluster.brokers[node])
-            .filter(|broker| broker.is_active && broker.aside.is_none());
+            .filter(|broker| broker.is_active && !broker.aside.is_some());
         let weight = |edge: &Edge| {
             u64::from(edge.waits.recent.mean_ms) + u64::from(edge.waits.minute.mean_ms)
         };

@@ -1,68 +1,101 @@
-//! Watches whether work gets done between the nodes, and has one that holds up the others step aside (decision 0059).
+//! Watches this node's disk and its links to the others, and has a node that holds up the others step aside (decisions
+//! 0051 and 0059).
 //!
-//! - `probes`: test every link, and carry the reports. - `monitor`: the samples, and what they add up to.
-//! - `commits`: what this node's partitions wait for. - `wire`: a report.
-//! - `remedy`: what the controller does. - `findings`: what the status and the metrics show.
-//! - `redirects`: for which partitions a node that is cut off names another leader.
+//! | module | job |
+//! |---|---|
+//! | `disk` | tests this node's disk, and compares it with those of its peers |
+//! | `probes`, `wire` | test every link, and carry the reports |
+//! | `commits` | samples what this node's partitions wait for |
+//! | `monitor` | keeps the samples and reports, and passes them to the supervisor |
+//! | `remedy` | on the controller, writes the assessment to the metadata |
+//! | `findings` | feeds the status and the metrics |
 //!
-//! Absent: the verdict (`chronik-replication`), and sending clients away (`api/steering.rs`).
+//! Absent: the decisions (`chronik-replication`), the choice of the controller's successor (`metadata/successor.rs`),
+//! and sending clients away (`api/steering.rs`).
 
 mod commits;
+mod disk;
 mod findings;
 mod monitor;
 mod probes;
-mod redirects;
 mod remedy;
 mod wire;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::sync::Mutex;
 use chronik_raft::RaftNode;
-use chronik_replication::progress::SAMPLE_INTERVAL;
+use chronik_replication::health::steering::CutOff;
+use chronik_replication::health::{Assessment, SAMPLE_INTERVAL};
+use chronik_settings::SessionTiming;
 use chronik_types::codec::DecodeError;
-use chronik_types::{AsideCause, Instant, NodeId, Offset};
-use tokio::sync::watch;
+use chronik_types::{Instant, LinkFailure, NodeId, Offset};
 
 use self::commits::Commits;
+use self::disk::DiskHealth;
 use self::monitor::Monitor;
 use self::probes::Probes;
-pub(crate) use self::redirects::Redirects;
-use self::redirects::SharedRedirects;
+pub(crate) use self::remedy::elect_preferred_leaders;
 use self::wire::Report;
 use crate::broker::Broker;
 use crate::replica::replication::TopicIdPartition;
 
-/// The brokers that are to be aside.
-type Aside = BTreeMap<NodeId, AsideCause>;
-
-/// What this node knows of its cluster's progress.
-pub(crate) struct Progress {
+/// What this node knows of its cluster's health.
+pub(crate) struct ClusterHealth {
     node: Arc<Broker>,
+    pub(crate) disk: DiskHealth,
     monitor: Mutex<Monitor>,
     commits: Mutex<Commits>,
-    pub(crate) redirects: Mutex<SharedRedirects>,
 }
 
-impl Progress {
+impl ClusterHealth {
     pub(crate) fn new(node: Arc<Broker>) -> Self {
         Self {
+            disk: DiskHealth::new(Arc::clone(&node)),
             node,
             monitor: Mutex::default(),
             commits: Mutex::default(),
-            redirects: Mutex::default(),
         }
     }
 
     /// The brokers that have dropped out again within `span`.
     pub(crate) fn relapsing(&self, span: Duration) -> Vec<NodeId> {
+        if !self
+            .node
+            .in_force(&self.node.image())
+            .settings
+            .may_step_aside()
+        {
+            return Vec::new();
+        }
         self.monitor
             .lock()
             .supervisor
             .relapsing(self.node.env.clock.now(), span)
+    }
+
+    /// Set while this node is cut off and sends its clients to other nodes.
+    pub(crate) fn steering(&self) -> Option<CutOff> {
+        let since = self.node.health.cut_off_since()?;
+        if !self
+            .node
+            .in_force(&self.node.image())
+            .settings
+            .may_step_aside()
+        {
+            return None;
+        }
+        let monitor = self.monitor.lock();
+        let is_last_survivor = monitor
+            .peers
+            .values()
+            .all(|peer| peer.failure() == Some(LinkFailure::Refused));
+        Some(CutOff {
+            since,
+            is_last_survivor,
+        })
     }
 
     /// Whether a partition that this node leads had uncommitted records from the same offset in the last two samples.
@@ -78,34 +111,35 @@ impl Progress {
         })
     }
 
-    /// Responds to a peer's probe.
+    /// Responds to a peer's probe, in the version of its request.
     pub(crate) fn respond(&self, peer: NodeId, body: &[u8]) -> Result<Bytes, DecodeError> {
-        let report = Report::decode(body)?;
+        let (report, version) = Report::decode(body)?;
         let mut monitor = self.monitor.lock();
         monitor.receive(self.node.env.clock.now(), peer, report);
-        Ok(monitor.report.encode(0))
+        Ok(monitor.report.encode(version, 0))
     }
 
-    /// Runs for ever. `session` is the timeout of a broker session.
-    pub(crate) async fn run(self: Arc<Self>, raft: RaftNode, session: Duration) {
-        let (aside, wanted) = watch::channel(Aside::new());
-        tokio::join!(biased; self.watch(&raft, session, &aside), remedy::hand_over(&self, &raft, wanted.clone()), remedy::publish(&self, &raft, wanted));
+    /// Runs for ever.
+    pub(crate) async fn run(self: Arc<Self>, raft: RaftNode, timing: SessionTiming) {
+        // Once a second with the default session.
+        let disk_probe_interval = timing.stall_max / 7;
+        tokio::join!(
+            biased;
+            self.disk.run(disk_probe_interval),
+            self.watch(&raft, timing.timeout),
+            remedy::run(&self.node, &raft),
+        );
     }
 
-    async fn watch(
-        self: &Arc<Self>,
-        raft: &RaftNode,
-        session: Duration,
-        aside: &watch::Sender<Aside>,
-    ) {
+    async fn watch(self: &Arc<Self>, raft: &RaftNode, session: Duration) {
         let (node, clock) = (&self.node, &self.node.env.clock);
         // Not the published image, which waits for this node's disk.
         let mut images = raft.image();
-        drop(
-            images
-                .wait_for(|image| image.brokers().nth(1).is_some())
-                .await,
-        );
+        // A single node has nothing to watch, unless it has to clear a fault from the metadata.
+        let has_work = images.wait_for(|image| {
+            image.brokers().nth(1).is_some() || image.brokers().any(|broker| broker.has_fault())
+        });
+        drop(has_work.await);
         let mut probes = Probes::new(session);
         let mut due = clock.now();
         loop {
@@ -133,14 +167,15 @@ impl Progress {
                 quorum: raft.metrics(),
                 commits,
                 prompt_throughput: self.commits.lock().prompt_throughput(),
+                disk_fault: self.disk.fault(),
             };
             let outcome = self.monitor.lock().record(node, &image, &sample);
-            if sample.quorum.leadership.is_local
-                && (!outcome.aside.is_empty()
-                    || image.brokers().any(|broker| broker.aside.is_some()))
-            {
-                aside.send_replace(outcome.aside);
-            }
+            node.assessment.send_if_modified(|assessment| {
+                *assessment = outcome.assessment;
+                // A healthy cluster wakes no task.
+                *assessment != Assessment::default()
+                    || image.brokers().any(|broker| broker.has_fault())
+            });
             self.set_cut_off(outcome.is_cut_off, now);
             due = clock.now() + SAMPLE_INTERVAL;
         }
@@ -153,7 +188,6 @@ impl Progress {
         self.node
             .health
             .set_cut_off_since(is_cut_off.then_some(now));
-        *self.redirects.lock() = SharedRedirects::default();
         if is_cut_off {
             tracing::info!(
                 event = "cut_off",

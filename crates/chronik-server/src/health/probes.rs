@@ -13,9 +13,9 @@ use chronik_types::{BrokerEpoch, ChronikVersion, Instant, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
 use tokio::sync::watch;
 
-use super::Progress;
+use super::ClusterHealth;
 use super::monitor::Peer;
-use super::wire::Report;
+use super::wire::{Report, Version};
 use crate::peer::link::PADDING;
 use crate::peer::{Channel, ProbeConnection};
 
@@ -45,8 +45,8 @@ impl Probes {
     }
 
     /// Called with each sample.
-    pub(super) fn follow(&mut self, progress: &Arc<Progress>, image: &MetadataImage) {
-        let node = &progress.node;
+    pub(super) fn follow(&mut self, health: &Arc<ClusterHealth>, image: &MetadataImage) {
+        let node = &health.node;
         let is_current = |peer: NodeId, epoch: BrokerEpoch| {
             image
                 .broker(peer)
@@ -54,7 +54,7 @@ impl Probes {
         };
         self.tasks
             .retain(|(peer, epoch), _| is_current(*peer, *epoch));
-        let mut monitor = progress.monitor.lock();
+        let mut monitor = health.monitor.lock();
         monitor
             .peers
             .retain(|id, peer| is_current(*id, peer.broker_epoch));
@@ -72,8 +72,13 @@ impl Probes {
             {
                 self.tasks.entry((peer, broker_epoch)).or_insert_with(|| {
                     let prober = Prober {
-                        progress: Arc::clone(progress),
+                        health: Arc::clone(health),
                         peer,
+                        version: if image.node_supports(peer, ChronikVersion::HealthReports) {
+                            Version::WithDiskAndClients
+                        } else {
+                            Version::First
+                        },
                         patience: self.patience,
                     };
                     let round = self.round.subscribe();
@@ -93,8 +98,9 @@ impl Probes {
 }
 
 struct Prober {
-    progress: Arc<Progress>,
+    health: Arc<ClusterHealth>,
     peer: NodeId,
+    version: Version,
     patience: Duration,
 }
 
@@ -104,7 +110,7 @@ impl Prober {
         let mut opened_at = self.now();
         while round.changed().await.is_ok() {
             let began = self.now();
-            let is_due = self.progress.node.peers.take_failed_connect(self.peer)
+            let is_due = self.health.node.peers.take_failed_connect(self.peer)
                 || began.since(opened_at) >= RECONNECT_INTERVAL;
             connection.take_if(|_| is_due && !BrokenVariant::ProbesNeverReconnect.is_active());
             let mut bytes = PROBE_BYTES;
@@ -145,7 +151,7 @@ impl Prober {
             Some(connection) => connection,
             None => {
                 Box::pin(ProbeConnection::open(
-                    &self.progress.node.peers,
+                    &self.health.node.peers,
                     self.peer,
                     channel,
                     self.patience,
@@ -153,11 +159,16 @@ impl Prober {
                 .await?
             }
         };
-        let request = self.progress.monitor.lock().report.encode(bytes);
+        let request = self
+            .health
+            .monitor
+            .lock()
+            .report
+            .encode(self.version, bytes);
         let sent_at = self.now();
         let response = connection.call(&request).await?;
-        let report = Report::decode(&response).map_err(|_| LinkFailure::Handshake)?;
-        self.progress
+        let (report, _) = Report::decode(&response).map_err(|_| LinkFailure::Handshake)?;
+        self.health
             .monitor
             .lock()
             .receive(self.now(), self.peer, report);
@@ -166,7 +177,7 @@ impl Prober {
     }
 
     fn with_peer<T>(&self, apply: impl FnOnce(&mut Peer) -> T) -> Option<T> {
-        self.progress
+        self.health
             .monitor
             .lock()
             .peers
@@ -175,6 +186,6 @@ impl Prober {
     }
 
     fn now(&self) -> Instant {
-        self.progress.node.env.clock.now()
+        self.health.node.env.clock.now()
     }
 }

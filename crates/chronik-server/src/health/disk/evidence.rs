@@ -8,7 +8,7 @@ use bytes::Bytes;
 use chronik_io::fs::OpenMode;
 use chronik_io::{WaitCause, is_out_of_space, task};
 use chronik_log::DiskActivity;
-use chronik_replication::DiskLatency;
+use chronik_replication::health::DiskLatency;
 use chronik_types::DiskFault;
 
 use super::probe::Probes;

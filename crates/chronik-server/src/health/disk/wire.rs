@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_replication::DiskLatency;
+use chronik_replication::health::DiskLatency;
 use chronik_types::ChronikVersion;
 
 use crate::broker::Broker;

@@ -8,12 +8,14 @@ use std::time::Duration;
 use chronik_controller::MetadataImage;
 use chronik_io::WaitCause;
 use chronik_raft::QuorumState;
-use chronik_replication::progress::{
-    BrokerState, ClusterWaits, NodeWaits, PeerWaits, SAMPLE_INTERVAL, Supervisor, WaitHistory,
+use chronik_replication::health::{
+    Aside, Assessment, BrokerState, ClusterView, NodeHealth, PeerWaits, SAMPLE_INTERVAL,
+    Supervisor, WaitHistory,
 };
-use chronik_types::{BrokerEpoch, CollectBTree, Instant, LinkFailure, NodeId};
+use chronik_types::{
+    BrokerEpoch, ChronikVersion, CollectBTree, DiskFault, Instant, LinkFailure, NodeId,
+};
 
-use super::Aside;
 use super::wire::Report;
 use crate::broker::Broker;
 use crate::metadata::quorum::{LEADER_CONTACT_TIMEOUT, end_of};
@@ -47,11 +49,12 @@ pub(super) struct Sample {
     pub(super) quorum: QuorumState,
     pub(super) commits: BTreeMap<NodeId, Duration>,
     pub(super) prompt_throughput: u64,
+    pub(super) disk_fault: Option<DiskFault>,
 }
 
 /// What follows from a sample.
 pub(super) struct Outcome {
-    pub(super) aside: Aside,
+    pub(super) assessment: Assessment,
     pub(super) is_cut_off: bool,
 }
 
@@ -62,6 +65,8 @@ pub(super) struct Monitor {
     /// This node's, as of the last sample.
     pub(super) report: Report,
     own: WaitHistory,
+    /// The bytes of all responses to clients, at the last sample.
+    sent_to_clients: Option<u64>,
     /// Since when this process has run without a pause.
     awake_since: Option<Instant>,
     behind_since: Option<Instant>,
@@ -213,9 +218,13 @@ impl Monitor {
             metadata_end: end_of(image.applied()),
             prompt_throughput: sample.prompt_throughput,
             is_catching_up,
-            waits: self.record_waits(node, sample, awake, is_catching_up),
+            health: NodeHealth {
+                disk_fault: sample.disk_fault,
+                client_bytes_per_second: self.record_client_load(node),
+                ..self.record_waits(node, sample, awake, is_catching_up)
+            },
         };
-        log_link_changes(node, image, &self.report.waits, &report.waits);
+        log_link_changes(node, image, &self.report.health, &report.health);
         let has_advanced = report.metadata_end > self.report.metadata_end;
         self.report = report;
 
@@ -225,15 +234,20 @@ impl Monitor {
             .filter_map(|(id, peer)| Some((*id, peer.report(now)?)));
         let reports: Vec<_> = reports.chain([(me, &self.report)]).collect();
         let has_controller = quorum.is_led(LEADER_CONTACT_TIMEOUT.max(sample.session));
-        let cluster = ClusterWaits {
+        let cluster = ClusterView {
             brokers: broker_states(image),
-            has_controller,
+            controller: quorum
+                .leadership
+                .leader
+                .filter(|_| has_controller)
+                .map(|leader| leader.node_id),
             reports: reports
                 .iter()
-                .map(|(id, report)| (*id, report.waits.clone()))
+                .map(|(id, report)| (*id, health_of(image, *id, report)))
                 .collect_btree(),
+            may_step_aside: node.in_force(image).settings.may_step_aside(),
         };
-        let aside = self.supervisor.update(now, &cluster);
+        let assessment = self.supervisor.update(now, &cluster);
 
         let committed = reports
             .iter()
@@ -241,8 +255,11 @@ impl Monitor {
             .fold(end_of(quorum.committed_by_leader), u64::max);
         let behind_since = self.behind_since.filter(|_| !has_advanced).unwrap_or(now);
         self.behind_since = (committed > self.report.metadata_end).then_some(behind_since);
-        let is_suspect =
-            aside.contains_key(&me) || self.peers.values().any(|peer| peer.failure.is_some());
+        let is_suspect = assessment
+            .aside
+            .get(&me)
+            .is_some_and(|aside| aside.cause.is_some())
+            || self.peers.values().any(|peer| peer.failure.is_some());
         let behind_max = if is_suspect {
             SUSPECT_BEHIND_MAX
         } else {
@@ -255,9 +272,17 @@ impl Monitor {
         let is_unheard = !has_controller && (awake >= LEADER_CONTACT_TIMEOUT || self.was_cut_off);
         self.was_cut_off = is_unheard || is_behind;
         Outcome {
-            aside,
+            assessment,
             is_cut_off: self.was_cut_off,
         }
+    }
+
+    /// Returns a moving average in bytes per second.
+    fn record_client_load(&mut self, node: &Broker) -> u64 {
+        let sent = node.metrics.total_bytes_out();
+        let bytes = sent - self.sent_to_clients.replace(sent).unwrap_or(sent);
+        let rate = bytes * 1000 / SAMPLE_INTERVAL.as_millis() as u64;
+        (self.report.health.client_bytes_per_second * 3 + rate) / 4
     }
 
     fn record_waits(
@@ -266,7 +291,7 @@ impl Monitor {
         sample: &Sample,
         awake: Duration,
         is_catching_up: bool,
-    ) -> NodeWaits {
+    ) -> NodeHealth {
         let now = sample.now;
         let patience = sample.session + STALL_BEYOND_SESSION;
         let has_catch_up =
@@ -290,9 +315,9 @@ impl Monitor {
                 .max(sample.late)
                 .saturating_sub(allowance(is_catching_up)),
         );
-        let mut waits = NodeWaits {
+        let mut waits = NodeHealth {
             own: self.own.summary(now, patience),
-            peers: BTreeMap::new(),
+            ..NodeHealth::default()
         };
         for (id, peer) in &mut self.peers {
             let delay = peer.large_probe_delays[0]
@@ -329,26 +354,37 @@ impl Monitor {
     }
 }
 
+/// A node of an older release writes its disk fault to the metadata itself.
+fn health_of(image: &MetadataImage, node: NodeId, report: &Report) -> NodeHealth {
+    let mut health = report.health.clone();
+    if !image.node_supports(node, ChronikVersion::HealthReports) {
+        health.disk_fault = image.broker(node).and_then(|broker| broker.disk_fault);
+    }
+    health
+}
+
 pub(super) fn broker_states(image: &MetadataImage) -> BTreeMap<NodeId, BrokerState> {
     let states = image.brokers().map(|broker| {
         let state = BrokerState {
             broker_epoch: Some(broker.broker_epoch),
             is_active: broker.is_active(),
-            has_disk_fault: broker.disk_fault.is_some(),
-            aside: broker.aside,
+            aside: Aside {
+                cause: broker.aside,
+                disk_fault: broker.disk_fault,
+            },
         };
         (broker.node, state)
     });
     states.collect_btree()
 }
 
-fn log_link_changes(node: &Broker, image: &MetadataImage, before: &NodeWaits, after: &NodeWaits) {
+fn log_link_changes(node: &Broker, image: &MetadataImage, before: &NodeHealth, after: &NodeHealth) {
     for peer in image
         .brokers()
         .filter(|broker| !broker.shutting_down)
         .map(|broker| broker.node)
     {
-        let failure = |waits: &NodeWaits| waits.peers.get(&peer)?.failure;
+        let failure = |waits: &NodeHealth| waits.peers.get(&peer)?.failure;
         match (failure(before), failure(after)) {
             (None, Some(reason)) => {
                 tracing::info!(event = "link_failed", node = %peer, address = node.peers.address(peer), reason = reason.name(), "this node cannot reach another: {reason}")

@@ -1,18 +1,16 @@
-//! Decides whether this node's disk is so much worse than its peers' that the node should step aside.
+//! Decides whether this node's disk is much worse than its peers'.
 //!
 //! ```text
 //! healthy ── a failure, or 8 times the peers' latency in three quarters of the samples ──► faulty
-//! faulty ─── no failure, and below 4 times their latency, for the whole probation ───────► healthy
+//! faulty ─── no failure, and below 4 times their latency, for three seconds ─────────────► healthy
 //! ```
-//! Its own low samples are compared with the peers' high ones, so disks that slow down together never differ. The
-//! probation doubles with each relapse. Absent: measuring, and what the controller does about a fault.
+//! Its own low samples are compared with the peers' high ones, so disks that slow down together never differ.
+//! Absent: measuring, and whether the node steps aside.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use chronik_types::{DiskFault, Instant};
-
-use crate::probation::Probation;
 
 /// Samples that are compared: six seconds.
 const SAMPLES: usize = 12;
@@ -24,6 +22,8 @@ const HARMLESS: DiskLatency = DiskLatency {
 /// The longest latency that a catch-up explains.
 const CATCH_UP_MAX: Duration = Duration::from_millis(1800);
 const FACTOR: u32 = 8;
+/// A fault lasts for this long after it last showed, so that its report reaches the controller.
+const LINGER: Duration = Duration::from_secs(3);
 
 /// How long a disk takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -40,7 +40,6 @@ pub struct DiskMonitor {
     samples: VecDeque<DiskLatency>,
     /// With the time at which it last showed.
     fault: Option<(DiskFault, Instant)>,
-    probation: Probation,
     /// For how many more samples a catch-up explains slowness.
     excused_samples: usize,
 }
@@ -80,22 +79,12 @@ impl DiskMonitor {
 
     /// Called after each sample, with a failure since the last call, and with what the peers report if they are needed.
     pub fn update(&mut self, now: Instant, failure: Option<DiskFault>, peers: &[DiskLatency]) {
-        match (failure.or_else(|| self.slowness(peers)), self.fault) {
-            (Some(fault), None) => {
-                self.probation.begin(now);
-                self.fault = Some((fault, now));
-            }
-            // Two causes that take turns do not change the metadata at every sample.
-            (Some(fault), Some((known, seen_at)))
-                if fault == known || now.since(seen_at) >= Probation::MIN / 2 =>
-            {
-                self.fault = Some((fault, now))
-            }
-            (None, Some((_, seen_at))) if now.since(seen_at) >= self.probation.length() => {
-                self.fault = None;
-                self.probation.end(now);
-            }
-            (Some(_) | None, _) => {}
+        self.fault
+            .take_if(|(_, seen_at)| now.since(*seen_at) >= LINGER);
+        let seen = failure.or_else(|| self.slowness(peers));
+        // Two causes that take turns do not change the metadata at every sample.
+        if let Some(fault) = seen.filter(|fault| self.fault().is_none_or(|known| known == *fault)) {
+            self.fault = Some((fault, now));
         }
     }
 
@@ -173,12 +162,12 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_is_faulty_within_seconds_and_returns_after_its_probation() {
+    fn a_slow_disk_is_faulty_within_seconds_and_recovers_as_fast() {
         assert_eq!(
             changes(3, |node, second| slow_if(
                 node == 1 && (20..60).contains(&second)
             )),
-            [(1, 24), (1, 72)]
+            [(1, 24), (1, 65)]
         );
         assert_eq!(
             changes(5, |node, second| slow_if(node < 2 && second >= 20)),
@@ -222,11 +211,5 @@ mod tests {
             monitor.fault().is_some()
         });
         assert_eq!(first_fault, Some(56));
-    }
-
-    #[test]
-    fn a_disk_that_keeps_relapsing_stays_out() {
-        let changes = changes(3, |node, second| slow_if(node == 0 && second % 30 >= 20));
-        assert_eq!(changes, [(0, 24), (0, 42), (0, 54)]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_types::Instant;
+use chronik_types::{Holdup, Instant};
 
 use super::*;
 
@@ -12,34 +12,59 @@ enum Meets {
     Wait(u64),
     Failure,
     Fencing,
+    /// At itself, with a wait.
+    Disk(DiskFault, u64),
+    /// At itself: clients that read so many bytes per second.
+    Readers(u64),
 }
-use Meets::{Failure, Fencing, Wait};
+use Meets::{Disk, Failure, Fencing, Readers, Wait};
 
 /// The seconds at which the set of nodes that are aside changes. `script` gets two nodes and the milliseconds since the
 /// faults began.
 fn changes(nodes: i32, script: impl Fn(i32, i32, u64) -> Meets) -> Vec<(u64, Vec<i32>)> {
-    let mut cluster = ClusterWaits {
-        has_controller: true,
-        ..ClusterWaits::default()
+    run(nodes, 300, |from, to, millis, _| script(from, to, millis)).0
+}
+
+/// Also returns the last assessment. `script` also gets the nodes that are aside. The last node is the controller.
+fn run(
+    nodes: i32,
+    seconds: u64,
+    script: impl Fn(i32, i32, u64, &[i32]) -> Meets,
+) -> (Vec<(u64, Vec<i32>)>, Assessment) {
+    const START_MS: u64 = 20_000;
+    let mut cluster = ClusterView {
+        controller: Some(NodeId::new(nodes)),
+        may_step_aside: true,
+        ..ClusterView::default()
     };
     let mut histories = BTreeMap::<_, WaitHistory>::new();
     let mut supervisor = Supervisor::default();
+    let mut assessment = Assessment::default();
     let mut changes = vec![(0, Vec::new())];
-    for millis in (0..310_000_u64).step_by(500) {
+    for millis in (0..START_MS + seconds * 1000).step_by(500) {
         let now = Instant::from_nanos(millis * 1_000_000);
         for (from, to) in (1..=nodes).flat_map(|from| (1..=nodes).map(move |to| (from, to))) {
+            let aside = &changes.last().unwrap().1;
             let meets = millis
-                .checked_sub(10_000)
-                .map_or(Wait(0), |millis| script(from, to, millis));
+                .checked_sub(START_MS)
+                .map_or(Wait(0), |millis| script(from, to, millis, aside));
             let history = histories.entry((from, to)).or_default();
-            history.record(
-                now,
-                Duration::from_millis(if let Wait(wait) = meets { wait } else { 0 }),
-            );
+            let wait = if let Wait(wait) | Disk(_, wait) = meets {
+                wait
+            } else {
+                0
+            };
+            history.record(now, Duration::from_millis(wait));
             let commits = history.summary(now, Duration::from_secs(5));
             let report = cluster.reports.entry(NodeId::new(from)).or_default();
             if from == to {
                 report.own = commits;
+                report.disk_fault = if let Disk(fault, _) = meets {
+                    Some(fault)
+                } else {
+                    None
+                };
+                report.client_bytes_per_second = if let Readers(rate) = meets { rate } else { 0 };
                 cluster
                     .brokers
                     .entry(NodeId::new(from))
@@ -60,16 +85,16 @@ fn changes(nodes: i32, script: impl Fn(i32, i32, u64) -> Meets) -> Vec<(u64, Vec
         cluster
             .reports
             .retain(|node, _| cluster.brokers[node].is_active);
-        let aside = supervisor.update(now, &cluster);
+        assessment = supervisor.update(now, &cluster);
         for (node, broker) in &mut cluster.brokers {
-            broker.aside = aside.get(node).copied();
+            broker.aside = assessment.aside.get(node).copied().unwrap_or_default();
         }
-        let aside: Vec<_> = aside.keys().map(|node| node.get()).collect();
+        let aside: Vec<_> = assessment.aside.keys().map(|node| node.get()).collect();
         if changes.last().unwrap().1 != aside {
-            changes.push((millis / 1000 - 10, aside));
+            changes.push(((millis - START_MS) / 1000, aside));
         }
     }
-    changes.split_off(1)
+    (changes.split_off(1), assessment)
 }
 
 fn when(condition: bool, meets: Meets) -> Meets {
@@ -202,4 +227,123 @@ fn the_first_node_to_miss_others_and_the_last_to_see_them_return_stay() {
         };
         assert_eq!(changes(nodes, script), [], "{nodes} nodes");
     }
+}
+
+/// The leader of a partition on 1, 2 and 3.
+fn leader(aside: &[i32]) -> i32 {
+    (1..).find(|node| !aside.contains(node)).unwrap()
+}
+
+#[test]
+fn a_move_that_the_stall_follows_is_undone_and_tried_again_at_growing_intervals() {
+    for nodes in [3, 5] {
+        let (changes, last) = run(nodes, 1200, |from, to, _, aside| {
+            when(from == leader(aside) && from != to, Wait(2000))
+        });
+        let expected = [
+            (3, vec![1]),
+            (9, vec![]),
+            (309, vec![1]),
+            (316, vec![]),
+            (916, vec![1]),
+            (922, vec![]),
+        ];
+        assert_eq!(changes, expected, "{nodes} nodes");
+        assert_eq!(last.overloaded, [NodeId::new(1)].into());
+    }
+    let disk = |from, to, _, aside: &[i32]| {
+        when(
+            from == to && from == leader(aside),
+            Disk(DiskFault::SlowReads, 0),
+        )
+    };
+    assert_eq!(run(3, 200, disk).0.last().unwrap().1, []);
+}
+
+#[test]
+fn a_node_whose_stall_stays_after_an_undone_move_steps_aside_itself() {
+    let script = |from, to, at| {
+        when(
+            from != to && from == if at < 5000 { 1 } else { 2 },
+            Wait(2000),
+        )
+    };
+    assert_eq!(
+        changes(3, script),
+        [(3, vec![1]), (11, vec![]), (41, vec![2])]
+    );
+}
+
+#[test]
+fn the_node_that_serves_most_readers_stays_unless_another_serves_as_many() {
+    let with_readers = |of_others| {
+        run(3, 60, |from, to, _, _| match (from, to) {
+            (1, 1) => Readers(5_000_000),
+            (1, _) => Wait(2000),
+            _ => when(from == to, Readers(of_others)),
+        })
+    };
+    let (changes, last) = with_readers(200_000);
+    assert_eq!(
+        (changes, last.overloaded),
+        (vec![], [NodeId::new(1)].into())
+    );
+    assert_eq!(with_readers(4_000_000).0, [(3, vec![1])]);
+}
+
+#[test]
+fn the_worst_fault_gets_the_place_whichever_came_first() {
+    let slow_disk = Disk(DiskFault::SlowSyncs, 1000);
+    for (fault, found_after) in [(Failure, 0), (Wait(9000), 5)] {
+        let two_faults = |disk_from, links_from| {
+            changes(3, |from, to, at| match (from, to) {
+                (1, 1) => when(at >= disk_from, slow_disk),
+                _ => when(to == 2 && from != 2 && at >= links_from, fault),
+            })
+        };
+        assert_eq!(
+            two_faults(0, 60_000),
+            [(0, vec![1]), (60 + found_after, vec![2])]
+        );
+        assert_eq!(two_faults(60_000, 0), [(0, vec![2])]);
+    }
+}
+
+#[test]
+fn a_node_whose_disk_fails_takes_no_place() {
+    let script = |from, to, _| match (from, to) {
+        (1, 1) => Disk(DiskFault::WriteErrors, 0),
+        _ => when(to == 2 && from != 2, Failure),
+    };
+    assert_eq!(changes(3, script), [(0, vec![1, 2])]);
+}
+
+#[test]
+fn a_node_returns_once_the_others_are_as_slow() {
+    let script = |from, to, at| when(from != to && (to == 2 || at >= 60_000), Wait(2000));
+    assert_eq!(changes(3, script), [(3, vec![2]), (71, vec![])]);
+}
+
+#[test]
+fn a_node_holds_up_only_the_leaders_at_the_other_end_of_its_faults() {
+    let holdups = |peers: &'static [i32], meets| {
+        let (_, last) = run(5, 20, |from, to, _, _| {
+            when(to == 1 && peers.contains(&from), meets)
+        });
+        let leaders = last.holdups[&NodeId::new(1)].iter();
+        leaders
+            .map(|(leader, holdup)| (leader.get(), *holdup))
+            .collect::<Vec<_>>()
+    };
+    for meets in [Failure, Wait(2000)] {
+        assert_eq!(
+            holdups(&[2, 3], meets),
+            [(2, Holdup::Slow), (3, Holdup::Slow)]
+        );
+    }
+    assert_eq!(
+        holdups(&[2, 5], Failure).len(),
+        4,
+        "the controller does not reach it"
+    );
 }

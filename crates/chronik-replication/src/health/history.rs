@@ -1,0 +1,175 @@
+//! What happened to one broker, within one broker epoch.
+//!
+//! ```text
+//! serving ── steps aside ──► on trial ── its fault shows without leaderships, or 40 s pass ──► on probation
+//!    ▲                          │ another node stalls in its place                                 │
+//!    ├──── held: stays for ◄────┘                                                                  │
+//!    │     a growing time                                                                          │
+//!    └──────────── no fault for the whole probation, or a worse fault needs its place ◄────────────┘
+//! ```
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use chronik_types::{AsideCause, Instant, NodeId};
+use chronik_variants::BrokenVariant;
+
+use super::backoff::Backoff;
+use super::{Aside, BrokerState};
+
+/// After a broker was fenced, or this node had no controller, reports about that time arrive for this long.
+pub(super) const SETTLING: Duration = Duration::from_secs(6);
+const PROBATION_MIN: Duration = Duration::from_secs(10);
+/// A broker that drops out this often within [`FLAPPING_SPAN`] is flapping.
+const FLAPS: usize = 3;
+const FLAPPING_SPAN: Duration = Duration::from_secs(180);
+/// A broker that is fenced and unfenced within this time after its probation is flapping too.
+const RELAPSE_SPAN: Duration = Duration::from_secs(30);
+/// A first probation is shorter than the pauses of many intermittent faults, so leaderships stay away for longer.
+const ASIDE_SPAN: Duration = Duration::from_secs(30);
+/// For this long after a broker has stepped aside, a new stall elsewhere may come from the load that it had.
+const TRIAL: Duration = Duration::from_secs(40);
+/// A fault that still shows this long after the leaderships have left does not come from their load.
+const CONFIRMED_AFTER: Duration = Duration::from_secs(10);
+/// How long a broker stays after its move was first undone.
+const HOLD_MIN: Duration = Duration::from_secs(300);
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    pub(super) state: BrokerState,
+    pub(super) inactive_at: Option<Instant>,
+    /// When it last registered, was fenced or unfenced, or was dead. The nodes notice that at different times.
+    pub(super) changed_at: Instant,
+    /// When it stepped aside for slow replication, if one of its links has been narrow since its return.
+    pub(super) narrow_since: Option<Instant>,
+    /// When its stall was last put down to its load.
+    pub(super) overloaded_at: Option<Instant>,
+    pub(super) undone_at: Option<Instant>,
+    /// The leaders that it has held up since it last served.
+    pub(super) held_up: BTreeSet<NodeId>,
+    stepped_aside_at: Option<Instant>,
+    on_trial_since: Option<Instant>,
+    /// When it last had a fault, or otherwise could not show that it works.
+    suspected_at: Instant,
+    /// When it last had a fault that no load causes.
+    failed_at: Option<Instant>,
+    /// The last times that it stopped serving, newest first.
+    dropouts: VecDeque<Instant>,
+    probation: Backoff,
+    hold: Backoff,
+}
+
+/// Whether something has happened less than `span` ago.
+pub(super) fn is_recent(at: Option<Instant>, now: Instant, span: Duration) -> bool {
+    at.is_some_and(|at| now.since(at) < span)
+}
+
+impl History {
+    pub(super) fn follow(&mut self, now: Instant, state: BrokerState) {
+        if self.state.broker_epoch != state.broker_epoch {
+            *self = Self::default();
+        }
+        let before = std::mem::replace(&mut self.state, state);
+        let serves = |state: BrokerState| state.is_active && !state.aside.is_some();
+        if serves(before) && !serves(state) {
+            self.dropouts.push_front(now);
+            self.dropouts.truncate(FLAPS);
+        }
+        if (before.broker_epoch, before.is_active) != (state.broker_epoch, state.is_active) {
+            self.changed_at = now;
+        }
+        if !state.is_active || !before.is_active {
+            self.inactive_at = Some(now);
+            self.suspected_at = now;
+        }
+        match (before.aside.is_some(), state.aside.is_some()) {
+            (false, true) => self.step_aside(now, serves(before)),
+            (true, false) => self.probation.end(now),
+            (false, false) | (true, true) => {}
+        }
+    }
+
+    fn step_aside(&mut self, now: Instant, has_served: bool) {
+        let aside = self.state.aside;
+        self.probation.begin(now, PROBATION_MIN);
+        self.suspected_at = now;
+        let is_slow = aside.cause == Some(AsideCause::SlowReplication);
+        self.narrow_since = is_slow.then_some(now);
+        // A link that the probes pass shows its limit only under a leader's traffic, so waiting would tell nothing.
+        self.stepped_aside_at = aside.cause.filter(|_| !is_slow).map(|_| now);
+        let may_be_load = has_served
+            && aside.cause != Some(AsideCause::Flapping)
+            && !is_recent(self.failed_at, now, SETTLING);
+        self.on_trial_since = may_be_load.then_some(now);
+    }
+
+    /// The broker has a fault now. `is_failure` is set for one that no load causes.
+    pub(super) fn suspect(&mut self, now: Instant, is_failure: bool) {
+        self.suspected_at = now;
+        if is_failure {
+            self.failed_at = Some(now);
+        }
+        self.on_trial_since
+            .take_if(|since| is_failure || now.since(*since) >= CONFIRMED_AFTER);
+    }
+
+    /// Whether it has stepped aside recently, but at least `earliest` ago, and has had no fault without its load.
+    pub(super) fn is_on_trial(&self, now: Instant, earliest: Duration) -> bool {
+        let age = self.on_trial_since.map(|since| now.since(since));
+        age.is_some_and(|age| (earliest..TRIAL).contains(&age)) && self.suspected_at < now
+    }
+
+    /// Its stepping aside has only moved the stall, so it returns and does not count as unstable.
+    pub(super) fn undo(&mut self, now: Instant) {
+        self.hold.begin(now, HOLD_MIN);
+        self.hold.end(now + self.hold.length());
+        self.undone_at = Some(now);
+        self.on_trial_since = None;
+        self.narrow_since = None;
+        self.stepped_aside_at = None;
+        self.dropouts.clear();
+    }
+
+    /// Whether it stays unless something fails outright.
+    pub(super) fn is_held(&self, now: Instant) -> bool {
+        is_recent(self.undone_at, now, self.hold.length()) && self.failed_at < self.undone_at
+    }
+
+    fn has_dropped_out(&self, times: usize, now: Instant, span: Duration) -> bool {
+        is_recent(self.dropouts.get(times - 1).copied(), now, span)
+            && !BrokenVariant::NoProbation.is_active()
+    }
+
+    /// Whether it was fenced and unfenced since a recent probation. A broker that stops comes back in a new epoch instead.
+    fn has_relapsed(&self, now: Instant) -> bool {
+        let since_return = self.probation.ended_at().map(|at| now.since(at));
+        self.state.is_active
+            && since_return
+                .is_some_and(|span| span < RELAPSE_SPAN && self.has_dropped_out(1, now, span))
+    }
+
+    /// Why the broker is to be aside although it has no fault now.
+    pub(super) fn remaining_cause(&self, now: Instant) -> Aside {
+        let is_on_probation = now.since(self.suspected_at) < self.probation.length()
+            && !self.is_held(now)
+            && !BrokenVariant::NoProbation.is_active();
+        if is_on_probation && self.state.aside.is_some() {
+            return self.state.aside;
+        }
+        let is_flapping = is_recent(self.inactive_at, now, SETTLING)
+            && (self.has_dropped_out(FLAPS, now, FLAPPING_SPAN) || self.has_relapsed(now));
+        Aside {
+            cause: is_flapping.then_some(AsideCause::Flapping),
+            disk_fault: None,
+        }
+    }
+
+    /// Whether it has dropped out within `span`, and not for the first time, has just stepped aside, or still has the
+    /// narrow link for which it did.
+    pub(super) fn is_relapsing(&self, now: Instant, span: Duration) -> bool {
+        let was_aside = is_recent(self.stepped_aside_at, now, ASIDE_SPAN);
+        self.narrow_since.is_some()
+            || (self.has_dropped_out(1, now, span)
+                && (was_aside || self.has_dropped_out(2, now, span * 2)))
+    }
+}

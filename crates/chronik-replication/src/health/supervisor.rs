@@ -1,0 +1,329 @@
+//! Turns verdicts into the set of brokers that are aside, and undoes a move that has not helped.
+//!
+//! The places in the minority go to the worst faults, whichever came first: to the culprits of the verdict, then to
+//! slow disks, and then to brokers on probation. Every node runs a supervisor and follows the metadata with it, so a
+//! new controller knows the histories.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use chronik_types::{AsideCause, CollectBTree, Instant, NodeId};
+use chronik_variants::BrokenVariant;
+
+use super::history::{History, SETTLING, is_recent};
+use super::verdict::{Severity, Verdict};
+use super::{Aside, Assessment, BrokerState, ClusterView, holdups};
+
+/// A link is narrow while its size delays a probe by this much, as it does below 3 Mbit/s.
+const NARROW_MS: u16 = 25;
+/// A narrow link may suffice once the traffic has changed, so leaderships stay away for no longer.
+const NARROW_SPAN: Duration = Duration::from_secs(3600);
+/// The time that the leaderships get to return after a move was undone. No other move is made meanwhile.
+const UNDO_SPAN: Duration = Duration::from_secs(30);
+/// The least time that a lasting stall and an intermittent one take to be found.
+const LASTING_FOUND_AFTER: Duration = Duration::from_secs(3);
+const INTERMITTENT_FOUND_AFTER: Duration = Duration::from_secs(15);
+/// Clients that read this much fill a link of 6 Mbit/s. Behind a narrower one, a move is tried.
+const CLIENT_LOAD_MIN: u64 = 750_000;
+/// How long a broker still counts as overloaded, so that the finding does not come and go.
+const OVERLOADED_SPAN: Duration = Duration::from_secs(10);
+
+/// The history of all brokers.
+#[derive(Debug, Default)]
+pub struct Supervisor {
+    brokers: BTreeMap<NodeId, History>,
+    without_controller_at: Option<Instant>,
+}
+
+/// A broker that has a fault now.
+struct Candidate {
+    node: NodeId,
+    aside: Aside,
+    severity: Severity,
+}
+
+impl Supervisor {
+    /// Follows the metadata. Call it for each change of a broker, because a fencing may be shorter than a sample.
+    pub fn follow(&mut self, now: Instant, brokers: &BTreeMap<NodeId, BrokerState>) {
+        self.brokers.retain(|node, _| brokers.contains_key(node));
+        for (node, state) in brokers {
+            self.brokers.entry(*node).or_default().follow(now, *state);
+        }
+    }
+
+    /// Called after each sample.
+    pub fn update(&mut self, now: Instant, cluster: &ClusterView) -> Assessment {
+        self.follow(now, &cluster.brokers);
+        if cluster.controller.is_none() {
+            self.without_controller_at = Some(now);
+        }
+        let running = self.running_brokers(now, cluster);
+        let mut verdict = Verdict::of(&running);
+        // The first node to miss a broker, or the last to see it return, is no culprit for that.
+        let is_settled = |node: &NodeId| now.since(self.brokers[node].changed_at) >= SETTLING;
+        verdict
+            .stalls
+            .retain(|(ends, _)| ends.iter().all(is_settled));
+        let mut candidates = self.candidates(now, &running, &verdict);
+        self.remove_overloaded(now, &running, &mut candidates);
+
+        let mut assessment = self.findings(now, cluster, &verdict);
+        if cluster.may_step_aside {
+            assessment.aside = self.fill_minority(now, cluster, &candidates);
+        }
+        for (node, history) in &mut self.brokers {
+            let Some(aside) = assessment.aside.get(node) else {
+                history.held_up.clear();
+                continue;
+            };
+            history
+                .held_up
+                .extend(holdups::held_up_leaders(&running, *node, *aside));
+            assessment.holdups.insert(
+                *node,
+                holdups::grade(cluster, *node, *aside, &history.held_up),
+            );
+        }
+        assessment
+    }
+
+    /// The view for the verdict. A broker that was fenced a moment ago leads nothing yet, so it counts as inactive.
+    fn running_brokers(&mut self, now: Instant, cluster: &ClusterView) -> ClusterView {
+        let mut running = cluster.without_dead_brokers();
+        for (node, history) in &mut self.brokers {
+            let is_aside = history.state.aside.is_some();
+            history.narrow_since.take_if(|since| {
+                !is_aside && (now.since(*since) >= NARROW_SPAN || !has_narrow_link(&running, *node))
+            });
+            match running.brokers.get_mut(node) {
+                Some(broker) => {
+                    broker.is_active &= !is_recent(history.inactive_at, now, SETTLING * 2)
+                }
+                None => history.changed_at = now,
+            }
+        }
+        running
+    }
+
+    /// The worst first.
+    fn candidates(
+        &mut self,
+        now: Instant,
+        running: &ClusterView,
+        verdict: &Verdict,
+    ) -> Vec<Candidate> {
+        let mut candidates = Vec::new();
+        for (&node, history) in &mut self.brokers {
+            let known = history.state.aside;
+            let disk_fault = running.disk_fault(node);
+            let culprit = verdict.culprits.get(&node);
+            let of_disk = disk_fault.map(|fault| {
+                if fault.is_slowness() {
+                    Severity::SlowDisk
+                } else {
+                    Severity::Failed
+                }
+            });
+            let of_links = culprit
+                .map(|culprit| culprit.severity)
+                .or_else(|| verdict.unresolved.get(&node).copied());
+            let Some(severity) = of_links.max(of_disk) else {
+                continue;
+            };
+            history.suspect(now, severity == Severity::Failed);
+            let is_settled = !is_recent(
+                history.inactive_at.max(self.without_controller_at),
+                now,
+                SETTLING,
+            ) && verdict.stalls.iter().any(|(ends, _)| ends.contains(&node));
+            // A faulty disk explains all but failed links.
+            let new_cause = culprit
+                .filter(|culprit| disk_fault.is_none() || culprit.severity == Severity::Failed)
+                .filter(|_| is_settled || known.is_some())
+                .map(|culprit| culprit.cause);
+            let cause = match (known.cause, new_cause) {
+                // The cause only becomes more specific, so that it does not change with each sample.
+                (Some(known), Some(new)) => Some(known.min(new)),
+                (known, new) => known.or(new),
+            };
+            let aside = Aside {
+                cause,
+                disk_fault: disk_fault.or_else(|| known.disk_fault.filter(|_| cause.is_none())),
+            };
+            if aside.is_some() {
+                candidates.push(Candidate {
+                    node,
+                    aside,
+                    severity,
+                });
+            }
+        }
+        candidates.sort_by_key(|candidate| {
+            let is_aside = self.brokers[&candidate.node].state.aside.is_some();
+            let is_culprit = verdict.culprits.contains_key(&candidate.node);
+            let keeps_place = is_aside
+                && candidate.aside.disk_fault.is_some()
+                && BrokenVariant::SlowDiskKeepsItsPlace.is_active();
+            (
+                !keeps_place,
+                !is_culprit,
+                std::cmp::Reverse(candidate.severity),
+                !is_aside,
+            )
+        });
+        candidates
+    }
+
+    /// Removes the brokers whose stall comes from their load, which would move with their leaderships.
+    fn remove_overloaded(
+        &mut self,
+        now: Instant,
+        running: &ClusterView,
+        candidates: &mut Vec<Candidate>,
+    ) {
+        let suspects: BTreeSet<_> = candidates
+            .iter()
+            .map(|candidate| candidate.node)
+            .collect_btree();
+        candidates.retain(|candidate| {
+            if candidate.severity == Severity::Failed {
+                return true;
+            }
+            let history = &self.brokers[&candidate.node];
+            let is_load = history.is_held(now)
+                || (!history.state.aside.is_some()
+                    && (self.undo_moves_before(now, candidate)
+                        || serves_most_clients(running, candidate, &suspects)));
+            if is_load && let Some(history) = self.brokers.get_mut(&candidate.node) {
+                history.overloaded_at = Some(now);
+            }
+            !is_load
+        });
+    }
+
+    /// Undoes the moves that the candidate's stall has followed. Returns whether a move is being undone.
+    fn undo_moves_before(&mut self, now: Instant, candidate: &Candidate) -> bool {
+        if BrokenVariant::MovesNeverUndone.is_active() {
+            return false;
+        }
+        let earliest = if candidate.severity == Severity::Intermittent {
+            INTERMITTENT_FOUND_AFTER
+        } else {
+            LASTING_FOUND_AFTER
+        };
+        for history in self
+            .brokers
+            .values_mut()
+            .filter(|history| history.is_on_trial(now, earliest))
+        {
+            history.undo(now);
+        }
+        self.brokers
+            .values()
+            .any(|history| is_recent(history.undone_at, now, UNDO_SPAN))
+    }
+
+    fn fill_minority(
+        &self,
+        now: Instant,
+        cluster: &ClusterView,
+        candidates: &[Candidate],
+    ) -> BTreeMap<NodeId, Aside> {
+        let mut others: Vec<_> = self.brokers.iter().collect();
+        others
+            .sort_by_key(|(_, history)| (!history.state.aside.is_some(), !history.state.is_active));
+        let remaining = others
+            .into_iter()
+            .map(|(node, history)| (*node, history.remaining_cause(now)));
+        let faulty = candidates
+            .iter()
+            .map(|candidate| (candidate.node, candidate.aside));
+        let mut chosen = BTreeMap::new();
+        let mut places = cluster.minority();
+        for (node, aside) in faulty.chain(remaining) {
+            if aside.is_some()
+                && !chosen.contains_key(&node)
+                && (places > 0 || !aside.takes_place())
+            {
+                places -= usize::from(aside.takes_place());
+                chosen.insert(node, aside);
+            }
+        }
+        assert!(
+            chosen.values().filter(|aside| aside.takes_place()).count() <= cluster.minority(),
+            "I22: more than a minority would be aside: {chosen:?}"
+        );
+        chosen
+    }
+
+    /// The parts of the assessment that do not depend on who is aside.
+    fn findings(&self, now: Instant, cluster: &ClusterView, verdict: &Verdict) -> Assessment {
+        let brokers_with = |at: fn(&History) -> Option<Instant>, span| {
+            let recent = self
+                .brokers
+                .iter()
+                .filter(|(_, history)| is_recent(at(history), now, span));
+            recent.map(|(node, _)| *node).collect_btree()
+        };
+        let reports = || cluster.reports.iter();
+        let failed_links = reports().flat_map(|(from, report)| {
+            report
+                .peers
+                .iter()
+                .filter_map(|(to, waits)| Some(((*from, *to), waits.failure?)))
+        });
+        let failed = verdict
+            .stalls
+            .iter()
+            .filter(|(_, severity)| *severity == Severity::Failed);
+        Assessment {
+            overloaded: brokers_with(|history| history.overloaded_at, OVERLOADED_SPAN),
+            restored: brokers_with(|history| history.undone_at, UNDO_SPAN),
+            disk_faults: reports()
+                .filter_map(|(node, report)| Some((*node, report.disk_fault?)))
+                .collect_btree(),
+            failed_links: failed_links.collect_btree(),
+            partly_reachable: failed.flat_map(|(ends, _)| *ends).collect_btree(),
+            ..Assessment::default()
+        }
+    }
+
+    /// The brokers from which leaderships would probably move again if they returned to them.
+    pub fn relapsing(&self, now: Instant, span: Duration) -> Vec<NodeId> {
+        let found = self
+            .brokers
+            .iter()
+            .filter(|(_, history)| history.is_relapsing(now, span));
+        found.map(|(node, _)| *node).collect()
+    }
+}
+
+/// Whether the candidate's links stall while it sends its clients far more than any node without a stall does.
+fn serves_most_clients(
+    cluster: &ClusterView,
+    candidate: &Candidate,
+    suspects: &BTreeSet<NodeId>,
+) -> bool {
+    let Some(own) = cluster.reports.get(&candidate.node) else {
+        return false;
+    };
+    let mut others = cluster
+        .reports
+        .iter()
+        .filter(|(node, _)| !suspects.contains(node));
+    candidate.aside.disk_fault.is_none()
+        && candidate.aside.cause != Some(AsideCause::Stalls)
+        && own.client_bytes_per_second >= CLIENT_LOAD_MIN
+        && others.all(|(_, other)| other.client_bytes_per_second < own.client_bytes_per_second / 2)
+        && !BrokenVariant::ConsumerLoadIgnored.is_active()
+}
+
+fn has_narrow_link(cluster: &ClusterView, node: NodeId) -> bool {
+    cluster.reports.iter().any(|(from, report)| {
+        report.peers.iter().any(|(to, waits)| {
+            [*from, *to].contains(&node)
+                && cluster.brokers.contains_key(to)
+                && waits.link.recent.mean_ms >= NARROW_MS
+        })
+    })
+}

@@ -1,0 +1,186 @@
+//! On the controller, makes the metadata follow the assessment. If a voter is healthier, it takes over first.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{
+    BrokerRegistration, ElectLeaders, ElectionType, MetadataImage, UpdateBrokerStatus, WantedStatus,
+};
+use chronik_raft::RaftNode;
+use chronik_replication::health::Assessment;
+use chronik_types::{AsideCause, ChronikVersion, LinkFailure, NodeId};
+use chronik_variants::BrokenVariant;
+
+use crate::broker::Broker;
+use crate::metadata::successor::Successors;
+
+/// How long a decision may take, and the least time between two attempts to hand over.
+const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
+
+/// Runs for ever.
+pub(super) async fn run(node: &Broker, raft: &RaftNode) {
+    let successors = Successors::new(raft.clone(), node.assessment.subscribe());
+    tokio::join!(biased; hand_over(node, raft, &successors), publish(node, raft, &successors));
+}
+
+fn may_hand_over(node: &Broker, image: &MetadataImage) -> bool {
+    node.in_force(image).settings.may_step_aside()
+        && !BrokenVariant::SickControllerStays.is_active()
+}
+
+async fn hand_over(node: &Broker, raft: &RaftNode, successors: &Successors) {
+    let mut assessments = node.assessment.subscribe();
+    while assessments.changed().await.is_ok() {
+        let image = Arc::clone(&raft.image().borrow());
+        if let Some(successor) = successors
+            .healthier()
+            .filter(|_| may_hand_over(node, &image))
+        {
+            tracing::warn!(event = "controller_stepping_aside", successor = %successor.node_id, "this node holds up the others, or has a failed link or a faulty disk; handing the controller's role over");
+            raft.transfer_leadership(successor).await;
+            tokio::time::sleep(CONTROLLER_WAIT).await;
+            assessments.mark_unchanged();
+        }
+    }
+}
+
+/// A broker's status is submitted again after each change of the metadata, which may have put it into an ISR.
+async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
+    let mut assessments = node.assessment.subscribe();
+    let mut published = None;
+    let mut restored = BTreeSet::new();
+    while assessments.changed().await.is_ok() {
+        let assessment = assessments.borrow().clone();
+        let image = Arc::clone(&raft.image().borrow());
+        let state = Some((assessment.clone(), image.applied()));
+        // An entry that a sick controller cannot replicate would delay its handover.
+        let is_handing_over = assessment.aside.contains_key(&node.config.node_id)
+            && may_hand_over(node, &image)
+            && successors.healthier().is_some();
+        if !raft.leadership().borrow().is_local || published == state || is_handing_over {
+            continue;
+        }
+        published = state;
+        for (broker, status) in statuses(&image, &assessment) {
+            if !raft.leadership().borrow().is_local || !submit(node, broker, status).await {
+                published = None;
+                break;
+            }
+        }
+        for broker in assessment.restored.difference(&restored) {
+            tracing::warn!(event = "stepping_aside_undone", node = %broker, "a stall has moved with a broker's leaderships, so it comes from the load; the broker gets them back, and stays");
+        }
+        restored = assessment.restored;
+        if !restored.is_empty() {
+            let elected = elect_preferred_leaders(node, |preferred| restored.contains(&preferred));
+            // The next change of the metadata repeats it.
+            let _ = tokio::time::timeout(CONTROLLER_WAIT, elected).await;
+        }
+    }
+}
+
+/// Those of the returning brokers come first, so that never more than a minority is aside.
+fn statuses<'a>(
+    image: &'a MetadataImage,
+    assessment: &Assessment,
+) -> Vec<(&'a BrokerRegistration, WantedStatus)> {
+    let mut brokers: Vec<_> = image.brokers().collect();
+    brokers.sort_by_key(|broker| assessment.aside.contains_key(&broker.node));
+    let mut statuses = Vec::new();
+    for broker in brokers {
+        let wanted = assessment
+            .aside
+            .get(&broker.node)
+            .copied()
+            .unwrap_or_default();
+        let of_disk = wanted.disk_fault.or(broker.disk_fault).is_some()
+            && image.has_level(ChronikVersion::DiskFaults)
+            && image.node_supports(broker.node, ChronikVersion::HealthReports);
+        let of_disk = of_disk.then_some(WantedStatus::DiskFault(wanted.disk_fault));
+        let status = if wanted.cause == Some(AsideCause::FailedLinks)
+            && is_unreachable(image, assessment, broker.node)
+        {
+            WantedStatus::Unreachable
+        } else {
+            WantedStatus::Aside(wanted.cause)
+        };
+        let of_waits =
+            wanted.cause.or(broker.aside).is_some() && image.has_level(ChronikVersion::Progress);
+        let mut both = [of_disk, of_waits.then_some(status)];
+        // A broker that is aside for another cause now does not return in between.
+        if wanted.disk_fault.is_none() {
+            both.reverse();
+        }
+        statuses.extend(both.into_iter().flatten().map(|status| (broker, status)));
+    }
+    statuses
+}
+
+/// Whether the current reports say that no serving broker can fetch from the node.
+fn is_unreachable(image: &MetadataImage, assessment: &Assessment, node: NodeId) -> bool {
+    let failure = |from, to| assessment.failed_links.get(&(from, to)).copied();
+    let mut serving = image
+        .brokers()
+        .filter(|broker| broker.is_active() && !assessment.aside.contains_key(&broker.node));
+    serving.all(|other| {
+        failure(other.node, node).is_some()
+            || failure(node, other.node) == Some(LinkFailure::LargePackets)
+    })
+}
+
+/// Whether the controller has applied it.
+async fn submit(node: &Broker, broker: &BrokerRegistration, status: WantedStatus) -> bool {
+    let request = UpdateBrokerStatus {
+        node: broker.node,
+        broker_epoch: broker.broker_epoch,
+        status,
+    };
+    let Ok(Ok((_, Ok(())))) =
+        tokio::time::timeout(CONTROLLER_WAIT, node.controller.submit(request)).await
+    else {
+        return false;
+    };
+    let cause = match status {
+        WantedStatus::Aside(cause) => cause,
+        WantedStatus::Unreachable => Some(AsideCause::FailedLinks),
+        // A node logs its disk fault itself.
+        _ => broker.aside,
+    };
+    match cause {
+        _ if cause == broker.aside => {}
+        Some(cause) => {
+            tracing::warn!(event = "broker_stepped_aside", node = %broker.node, cause = cause.name(), "a broker gives up its leaderships and ISRs where other replicas can take over: {cause}")
+        }
+        None => {
+            tracing::info!(event = "broker_returned", node = %broker.node, "a broker that had stepped aside rejoins its ISRs")
+        }
+    }
+    true
+}
+
+/// Elects those preferred leaders that are in sync and on a wanted broker.
+pub(crate) async fn elect_preferred_leaders(node: &Broker, is_wanted: impl Fn(NodeId) -> bool) {
+    const PARTITIONS_PER_REQUEST: usize = 1000;
+    let mut partitions = Vec::new();
+    for topic in node.image().topics() {
+        let due = topic.partitions().filter(|(_, state)| {
+            state.preferred_leader().is_some_and(|preferred| {
+                state.leader != Some(preferred)
+                    && state.isr.contains(&preferred)
+                    && is_wanted(preferred)
+            })
+        });
+        partitions.extend(due.map(|(id, _)| (topic.name.to_string(), vec![id])));
+    }
+    for part in partitions.chunks(PARTITIONS_PER_REQUEST) {
+        let request = ElectLeaders {
+            kind: ElectionType::Preferred,
+            topics: Some(part.to_vec()),
+            log_ends: None,
+        };
+        if node.controller.submit(request).await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Chooses the voter that takes over from this controller, whatever the reason for the handover.
+//!
+//! The successor responds to this node and reaches a majority, or it would lose the election. Among those, the
+//! healthiest is chosen. Absent: when to hand over, and the assessment (`health`).
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use chronik_controller::MetadataImage;
+use chronik_raft::{Member, MemberProgress, QuorumState, RaftNode};
+use chronik_replication::health::Assessment;
+use chronik_types::NodeId;
+use tokio::sync::watch;
+
+use super::quorum::LEADER_CONTACT_TIMEOUT;
+
+/// What makes a node a worse controller, in ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Handicap {
+    None,
+    /// It would fence a running node that it cannot reach.
+    FailedLink,
+    SlowDisk,
+    Aside,
+    FailedDisk,
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Successors {
+    raft: RaftNode,
+    assessment: watch::Receiver<Assessment>,
+}
+
+impl Successors {
+    pub(crate) const fn new(raft: RaftNode, assessment: watch::Receiver<Assessment>) -> Self {
+        Self { raft, assessment }
+    }
+
+    /// The best of the eligible voters; `None` unless this node leads.
+    pub(crate) fn best(&self, is_eligible: impl Fn(&MemberProgress) -> bool) -> Option<Member> {
+        let image = Arc::clone(&self.raft.image().borrow());
+        let previous = self.raft.last_other_leader().map(|(member, _)| member);
+        let quorum = self.raft.metrics();
+        choose(
+            &quorum,
+            &image,
+            &self.assessment.borrow(),
+            previous,
+            is_eligible,
+        )
+    }
+
+    /// The best voter that is healthier than this controller. One in maintenance would hand the role back.
+    pub(crate) fn healthier(&self) -> Option<Member> {
+        let image = Arc::clone(&self.raft.image().borrow());
+        let best = self.best(|voter| !image.node_intent(voter.member.node_id).maintenance)?;
+        let assessment = self.assessment.borrow();
+        let is_healthier =
+            handicap(&assessment, best.node_id) < handicap(&assessment, self.raft.member().node_id);
+        is_healthier.then_some(best)
+    }
+}
+
+fn handicap(assessment: &Assessment, node: NodeId) -> Handicap {
+    let aside = assessment.aside.get(&node).copied().unwrap_or_default();
+    match assessment
+        .disk_faults
+        .get(&node)
+        .copied()
+        .or(aside.disk_fault)
+    {
+        Some(fault) if !fault.is_slowness() => Handicap::FailedDisk,
+        _ if aside.cause.is_some() => Handicap::Aside,
+        Some(_) => Handicap::SlowDisk,
+        None if assessment.partly_reachable.contains(&node) => Handicap::FailedLink,
+        None => Handicap::None,
+    }
+}
+
+/// `previous` is the last controller, which may have handed over for a reason that the assessment does not show yet.
+fn choose(
+    quorum: &QuorumState,
+    image: &MetadataImage,
+    assessment: &Assessment,
+    previous: Option<Member>,
+    is_eligible: impl Fn(&MemberProgress) -> bool,
+) -> Option<Member> {
+    let me = quorum
+        .leadership
+        .leader
+        .filter(|_| quorum.leadership.is_local)?;
+    let voters = || quorum.members.iter().filter(|member| member.voter);
+    let reaches_majority = |node: NodeId| {
+        let works = |link| !assessment.failed_links.contains_key(&link);
+        let others = voters().map(|voter| voter.member.node_id);
+        let reached = others.filter(|other| works((node, *other)) && works((*other, node)));
+        reached.count() * 2 > voters().count()
+    };
+    let candidates = voters().filter(|voter| {
+        voter.member != me
+            && voter
+                .heard_ago
+                .is_some_and(|ago| ago < LEADER_CONTACT_TIMEOUT)
+            && image
+                .broker(voter.member.node_id)
+                .is_none_or(|broker| !broker.shutting_down)
+            && reaches_majority(voter.member.node_id)
+            && is_eligible(voter)
+    });
+    let best = candidates.min_by_key(|voter| {
+        let node = voter.member.node_id;
+        (
+            handicap(assessment, node),
+            !image
+                .broker(node)
+                .is_some_and(|broker| broker.is_active() && broker.is_healthy()),
+            image.node_intent(node).maintenance,
+            Some(voter.member) == previous,
+            Reverse(voter.matched),
+        )
+    });
+    best.map(|voter| voter.member)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use chronik_types::{DiskFault, LinkFailure};
+
+    use super::super::membership::tests::{member, quorum};
+    use super::*;
+
+    /// Node 1 leads, and node 2 has the longer log.
+    fn successor(assessment: &Assessment) -> Option<i32> {
+        let mut state = quorum(&[(1, 1, true, 1_000), (2, 2, true, 1_000), (3, 3, true, 999)]);
+        state.leadership.leader = Some(member(1, 1));
+        state.leadership.is_local = true;
+        for voter in &mut state.members {
+            voter.heard_ago = Some(Duration::ZERO);
+        }
+        choose(&state, &MetadataImage::default(), assessment, None, |_| {
+            true
+        })
+        .map(|member| member.node_id.get())
+    }
+
+    #[test]
+    fn the_successor_is_the_healthiest_voter_that_a_majority_reaches() {
+        let [one, two, three] = [1, 2, 3].map(NodeId::new);
+        let mut assessment = Assessment::default();
+        assert_eq!(successor(&assessment), Some(2));
+        assessment.disk_faults.insert(two, DiskFault::SlowSyncs);
+        assert_eq!(successor(&assessment), Some(3));
+        assessment.failed_links = [
+            ((one, three), LinkFailure::Silent),
+            ((two, three), LinkFailure::Silent),
+        ]
+        .into();
+        assert_eq!(successor(&assessment), Some(2));
+        assessment
+            .failed_links
+            .insert((one, two), LinkFailure::Silent);
+        assert_eq!(successor(&assessment), None);
+    }
+}
