@@ -11,7 +11,7 @@ use chronik_io::task::blocking;
 use chronik_log::LogRead;
 use chronik_protocol::BatchIter;
 use chronik_remote::{Archive, ArchiveError, Manifest, PartitionKey};
-use chronik_types::{LeaderEpoch, Offset, Uuid};
+use chronik_types::{LeaderEpoch, Offset, ProducerId, Uuid};
 
 use super::Remote;
 use super::obsolete_records::ObsoleteRecords;
@@ -249,6 +249,22 @@ impl<'a> StoredLog<'a> {
             next_offset,
         };
         Ok(Some(StoredBatches { read, witnesses }))
+    }
+
+    /// Whether a producer's transaction that is open at this offset was aborted. The store has only finished ones.
+    pub(super) async fn is_aborted(
+        &self,
+        producer: ProducerId,
+        offset: Offset,
+    ) -> Result<bool, StoreError> {
+        let chunk = in_time(
+            self.archive.find_chunk_at(self.key, &self.manifest, offset),
+            offset,
+        )
+        .await?;
+        let chunk = chunk.ok_or(StoreError::Damaged { next: offset })?;
+        let index = in_time(self.archive.chunk_index(self.key, &chunk), offset).await?;
+        Ok(index.aborted().find(producer, offset).is_some())
     }
 
     /// The batches of some blocks, and the offset at which the next block begins.

@@ -2,8 +2,8 @@
 //!
 //! It runs during the start, before any of them can lead, so that no new record gets the offset of an uploaded one. The
 //! start waits for a store that is unavailable. A damaged block of the store becomes an empty batch, so that later records keep
-//! their offsets. Absent: a log whose history differs from the store's, which stays as it is. If a damaged block has a transaction's
-//! marker, that transaction ends with its producer's next one.
+//! their offsets. It may have had markers, so the transactions that are open before it end there, as the store's index says.
+//! Absent: a log whose history differs from the store's, which stays as it is.
 
 use std::ops::Range;
 use std::path::Path;
@@ -13,9 +13,12 @@ use std::time::Duration;
 use chronik_io::Env;
 use chronik_io::store::Store;
 use chronik_log::{LogManager, LogRead, PartitionLog, SalvagedLogs};
-use chronik_protocol::{BatchIter, filler_batch, rewrite_base_offset_and_epoch};
+use chronik_protocol::{BatchIter, filler_batch, marker_batch, rewrite_base_offset_and_epoch};
 use chronik_remote::Archive;
-use chronik_types::{ClusterId, LeaderEpoch, Offset};
+use chronik_types::{
+    ClusterId, LeaderEpoch, Offset, Timestamp, TransactionMarker, TransactionResult,
+    TransactionVersion,
+};
 use futures_util::StreamExt as _;
 
 use super::repair_source::{StoreError, StoredLog};
@@ -126,7 +129,10 @@ async fn complete(
                     .clamp(next.next(), end)
                     .min(next.plus(i32::MAX.into()));
                 tracing::warn!(event = "corrupt_range_dropped", %partition, from = %lost.start, upto = %lost.end, "neither a salvaged log nor the backup has these offsets intact");
-                filler(&stored, &log, lost)
+                let markers = lost_markers(&stored, &log, lost.start)
+                    .await
+                    .map_err(|reason| named(&reason))?;
+                filler(&stored, &log, lost, &markers, env.clock.wall())
             }
             Err(StoreError::Unavailable(reason)) => return Err(named(&reason)),
         };
@@ -140,19 +146,62 @@ async fn complete(
     Ok(())
 }
 
-/// An empty batch for offsets that are lost. At the store's end it has the store's leader epoch, so that the upload goes on.
-fn filler(stored: &StoredLog<'_>, log: &PartitionLog, lost: Range<Offset>) -> LogRead {
+/// A marker for each transaction that is open at `lost`, the aborts first. One of unknown outcome is aborted.
+async fn lost_markers(
+    stored: &StoredLog<'_>,
+    log: &PartitionLog,
+    lost: Offset,
+) -> Result<Vec<TransactionMarker>, String> {
+    let mut markers = Vec::new();
+    for open in log.producers_in_transactions() {
+        let result = match stored.is_aborted(open.id, lost.plus(-1)).await {
+            Ok(false) => TransactionResult::Commit,
+            Ok(true) | Err(StoreError::Damaged { .. }) => TransactionResult::Abort,
+            Err(StoreError::Unavailable(reason)) => return Err(reason),
+        };
+        markers.push(TransactionMarker {
+            producer_id: open.id,
+            producer_epoch: open.epoch,
+            coordinator_epoch: -1,
+            result,
+            version: TransactionVersion::V1,
+        });
+    }
+    markers.sort_by_key(|marker| marker.result == TransactionResult::Commit);
+    Ok(markers)
+}
+
+/// As many of the markers as fit, and an empty batch for the other offsets that are lost. At the store's end they have the
+/// store's leader epoch, so that the upload goes on.
+fn filler(
+    stored: &StoredLog<'_>,
+    log: &PartitionLog,
+    lost: Range<Offset>,
+    markers: &[TransactionMarker],
+    now: Timestamp,
+) -> LogRead {
     let own = log.epochs().last().map(|(epoch, _)| *epoch);
     let epoch = own.max(last_epoch(stored).filter(|_| lost.end == stored.offsets().end));
-    let mut batch =
-        filler_batch(i32::try_from(lost.end.get() - lost.start.get()).unwrap_or(i32::MAX)).to_vec();
-    rewrite_base_offset_and_epoch(
-        &mut batch,
-        lost.start.get(),
-        epoch.map_or(0, LeaderEpoch::get),
-    );
+    let mut markers = markers.iter();
+    let mut batches = Vec::new();
+    let mut next = lost.start;
+    while next < lost.end {
+        let rest = i32::try_from(lost.end.get() - next.get()).unwrap_or(i32::MAX);
+        let (batch, offsets) = markers.next().map_or_else(
+            || (filler_batch(rest), rest),
+            |marker| (marker_batch(marker, now), 1),
+        );
+        let at = batches.len();
+        batches.extend_from_slice(&batch);
+        rewrite_base_offset_and_epoch(
+            &mut batches[at..],
+            next.get(),
+            epoch.map_or(0, LeaderEpoch::get),
+        );
+        next = next.plus(offsets.into());
+    }
     LogRead {
-        batches: batch.into(),
+        batches: batches.into(),
         next_offset: lost.end,
     }
 }

@@ -178,6 +178,46 @@ fn a_damaged_block_in_the_store_gives_no_offset_of_a_salvaged_log_to_a_new_recor
     );
 }
 
+#[tokio::test]
+async fn transactions_keep_their_outcomes_when_a_salvaged_log_and_the_store_both_lose_their_markers()
+ {
+    const ABORT_RECORD: [u8; 10] = [32, 0, 0, 0, 8, 0, 0, 0, 0, 12];
+    let dir = data_dir();
+    let (data, store) = (dir.path().join("data"), dir.path().join("store"));
+    let node = start_backed_up(&data, &store);
+    let client = connect(&node).await;
+    let topic = Topic::create(&client, "t", 1).await;
+    let mut first = producer(&client, "1", TransactionVersion::V2).await;
+    let mut second = producer(&client, "2", TransactionVersion::V2).await;
+    topic.write(&mut first, "aborted").await;
+    topic.write(&mut second, "committed").await;
+    // They put the markers into a later block of the store.
+    for _ in 0..2 {
+        node.run("produce t", &format!("{}\n", "x".repeat(300_000)));
+    }
+    second.commit().await.unwrap();
+    first.abort().await.unwrap();
+    node.run("remote status --wait 40s", "");
+    topic.write(&mut first, "later").await;
+    first.commit().await.unwrap();
+    node.run("remote status --wait 40s", "");
+    assert_eq!(node.terminate(), Some(0));
+
+    cut(&sick_disk::files(&data.join("t-0"), "log")[0], 100_000);
+    assert_eq!(log_command("salvage", &data).0, 0);
+    for chunk in files(&store, "/0/chunks/") {
+        let mut bytes = std::fs::read(&chunk).unwrap();
+        if let Some(at) = bytes.windows(10).position(|bytes| bytes == ABORT_RECORD) {
+            bytes[at] ^= 1;
+            std::fs::write(chunk, bytes).unwrap();
+        }
+    }
+    let node = start_backed_up(&data, &store);
+    node.find_line("corrupt_range_dropped");
+    let records = read(&node, "t").replace('x', "");
+    assert_eq!(records, "1=committed 2= 3= 6=later");
+}
+
 #[test]
 fn a_repair_of_a_compacted_log_brings_back_no_deleted_key() {
     let dir = data_dir();
