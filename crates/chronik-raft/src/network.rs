@@ -27,10 +27,11 @@ use openraft::raft::{
     AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{Instant as _, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::watch;
 
 use crate::chunks::{self, Head};
+use crate::log::Progress;
 use crate::options::RaftTiming;
 use crate::reachability::Reachability;
 use crate::rpc::{self, AppendRequest, AppendResponse, Envelope, RpcKind};
@@ -52,6 +53,7 @@ pub(crate) struct Network {
     /// Known once the cluster is formed.
     pub(crate) cluster_id: Arc<Mutex<Option<ClusterId>>>,
     pub(crate) timing: RaftTiming,
+    pub(crate) log: Arc<Progress>,
     pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) acknowledged: Arc<Mutex<BTreeMap<Member, Acknowledged>>>,
@@ -411,6 +413,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        // openraft's election timeout runs while it stores a vote. On a slow disk it has expired by the end, and this
+        // node would depose the candidate that it has just voted for.
+        let stored_at = *self.network.log.vote_stored_at.lock();
+        if stored_at.is_some_and(|at| at.elapsed() < self.network.timing.election_min / 2) {
+            return Err(RPCError::Network(NetworkError::from_string(
+                "this node has just voted",
+            )));
+        }
         self.ask_vote(RpcKind::PreVote, &request, option.soft_ttl())
             .await
     }
@@ -474,6 +484,7 @@ mod tests {
             me: Member::from(1),
             cluster_id: Arc::default(),
             timing: RaftTiming::default(),
+            log: Arc::default(),
             image: watch::channel(Arc::default()).1,
             transport,
             acknowledged: Arc::default(),

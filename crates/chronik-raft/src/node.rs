@@ -174,6 +174,7 @@ impl RaftNode {
             me: options.member,
             cluster_id: Arc::clone(&cluster_id),
             timing: options.timing,
+            log: log.progress(),
             transport: options.transport.clone(),
             acknowledged: Arc::default(),
             unanswered: Arc::default(),

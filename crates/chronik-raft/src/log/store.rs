@@ -11,6 +11,7 @@ use chronik_io::fs::Disk;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_types::codec::Writer;
 use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::type_config::TypeConfigExt as _;
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::{mpsc, oneshot};
 
@@ -204,7 +205,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (done, durable) = oneshot::channel();
         self.memory().vote = Some(*vote);
         self.send(Command::Vote(*vote, done))?;
-        durable.await.map_err(|_| writer_gone())
+        durable.await.map_err(|_| writer_gone())?;
+        *self.progress.vote_stored_at.lock() = Some(TypeConfig::now());
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

@@ -16,6 +16,7 @@ use chronik_io::{Env, ExitCode};
 use chronik_types::codec::Writer;
 use chronik_variants::BrokenVariant;
 use openraft::storage::IOFlushed;
+use openraft::type_config::alias::InstantOf;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::frame::{BATCH_HEADER_LEN, HEADER_LEN, Item, batch_header, file_header};
@@ -43,6 +44,8 @@ pub(crate) enum Command {
 /// What others may know of the writer.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
+    /// When the last vote became durable.
+    pub(crate) vote_stored_at: chronik_io::sync::Mutex<Option<InstantOf<TypeConfig>>>,
     /// One more than the greatest index that is durable; 0 for none.
     pub(crate) persisted: AtomicU64,
     /// Bytes of entries since the start.
