@@ -44,10 +44,18 @@ pub struct NodeHealth {
 pub struct PeerWaits {
     /// Set once its probes have failed for longer than a broker session.
     pub failure: Option<LinkFailure>,
+    /// Only new connections fail, and the old ones carry all work. A move would need new ones.
+    pub is_dormant: bool,
     /// For a probe to succeed.
     pub link: Waits,
     /// As a leader, for the other node to replicate.
     pub commits: Waits,
+}
+
+impl PeerWaits {
+    const fn has_failed(self) -> bool {
+        self.failure.is_some() && !self.is_dormant
+    }
 }
 
 /// Why a broker is aside. Both are `None` for one that serves.
@@ -145,6 +153,6 @@ pub struct Assessment {
     pub disk_faults: BTreeMap<NodeId, DiskFault>,
     /// From one node to another.
     pub failed_links: BTreeMap<(NodeId, NodeId), LinkFailure>,
-    /// The ends of the failed links between running nodes.
+    /// While a running node is fenced, the ends of the failed links between running nodes.
     pub partly_reachable: BTreeSet<NodeId>,
 }

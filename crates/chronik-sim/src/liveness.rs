@@ -7,6 +7,8 @@
 //! majority has `min.insync.replicas`. Absent: faults between clients and nodes.
 
 mod ailments;
+pub mod comparison;
+mod schedule;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -19,7 +21,7 @@ use chronik_types::NodeId;
 use tracing::Level;
 
 use self::ailments::{Ailment, Direction, Injector, Kind};
-use self::workload::{Job, Observed, Workload};
+use self::workload::{Job, Load, Observed, Workload};
 use crate::cluster_scenario::inspectors;
 use crate::machine::node_at;
 use crate::run::Report;
@@ -39,6 +41,8 @@ const STATUS_BOUND: Duration = Duration::from_secs(5);
 /// Of each partition and of the controller, during the observation: one return and one relapse.
 const ELECTIONS_MAX: i64 = 2;
 const ELECTIONS_PER_HOUR_MAX: i64 = 10;
+/// The name of the controller's term among the leader epochs.
+const RAFT: &str = "the metadata log";
 const STEP: Duration = Duration::from_millis(100);
 
 /// Runs one seed.
@@ -51,7 +55,7 @@ pub fn run(seed: u64, level: Level) -> Report {
     };
     steered::run_long(steered::with_defaults(seed), count, level, |nodes| {
         let mut run = Run::start(nodes, "10")?;
-        let observed = run.start_workload()?;
+        let observed = run.start_workload(Load::AllJobs)?;
         let ailments = if seed <= KNOWN_OUTAGES {
             run.known_outage(seed)?
         } else {
@@ -86,12 +90,12 @@ pub fn run(seed: u64, level: Level) -> Report {
 }
 
 /// A third of the packets from one node to the controller are lost for 2 s in every 5, after that node was cut off for a
-/// while. Fails in most seeds, as in 1 and 2: the node returns although the fault goes on, and is fenced again.
+/// while.
 #[must_use]
 pub fn intermittent_loss(seed: u64, level: Level) -> Report {
     steered::run_long(steered::with_defaults(seed), 3, level, |nodes| {
         let mut run = Run::start(nodes, "10")?;
-        let workload = run.start_workload()?;
+        let workload = run.start_workload(Load::AllJobs)?;
         let controller = run.nodes.controller()?;
         let other = NodeId::new(controller.get() % 3 + 1);
         let lossy = Ailment {
@@ -175,11 +179,12 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
         })
     }
 
-    fn start_workload(&mut self) -> Result<Workload, Stuck> {
+    fn start_workload(&mut self, load: Load) -> Result<Workload, Stuck> {
         let workload = Workload {
             addresses: self.nodes.addresses(),
             recorder: self.nodes.world.recorder.clone(),
             observed: Default::default(),
+            load,
         };
         self.nodes.begin(workload.clone().run());
         let jobs = workload.jobs().len();
@@ -304,10 +309,7 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
             self.injector.apply(self.nodes.world, ailments);
             self.nodes.run_for(STEP)?;
             let (image, minority) = (self.image(), self.all.len() / 2);
-            let aside = image
-                .brokers()
-                .filter(|broker| broker.aside.is_some())
-                .count();
+            let aside = image.brokers().filter(|broker| broker.has_fault()).count();
             require(aside <= minority, || format!("{aside} brokers are aside"))?;
             let healthy = image
                 .brokers()
@@ -320,7 +322,7 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
         Ok(())
     }
 
-    /// A node that no other can dial has handed over, even if its old connections still carry the metadata log.
+    /// A node that no other reaches has handed over. One whose old connections still work may stay.
     fn check_controller(&self, ailments: &[Ailment]) -> Result<(), Stuck> {
         let leaderships = inspectors(self.nodes.world)
             .into_iter()
@@ -334,11 +336,15 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
             return Ok(());
         };
         let failed = ailment.links().into_iter().filter(|(_, to, fault)| {
-            *to == controller && !matches!(fault, LinkFault::Lossy(_) | LinkFault::Slow(_))
+            *to == controller
+                && matches!(
+                    fault,
+                    LinkFault::Cut | LinkFault::PortClosed | LinkFault::LargePacketsDropped
+                )
         });
         require(
             !ailment.is_lasting() || failed.count() < self.all.len() - 1,
-            || format!("node {controller} is still the controller, although no node can dial it"),
+            || format!("node {controller} is still the controller, although no node reaches it"),
         )
     }
 
@@ -351,9 +357,8 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
             .filter(|leadership| leadership.is_local)
             .map(|leadership| leadership.term)
             .max();
-        let mut epochs = BTreeMap::from_iter(
-            term.map(|term| ("the metadata log".to_owned(), term.cast_signed())),
-        );
+        let mut epochs =
+            BTreeMap::from_iter(term.map(|term| (RAFT.to_owned(), term.cast_signed())));
         for topic in self.image().topics() {
             epochs.extend(topic.partitions().map(|(id, state)| {
                 (

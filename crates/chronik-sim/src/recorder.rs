@@ -93,6 +93,13 @@ impl Recorder {
         lock(&self.events).log.text()[since..].contains(words)
     }
 
+    /// How often these words were noted since then.
+    pub(crate) fn count_noted(&self, since: usize, words: &str) -> usize {
+        lock(&self.events).log.text()[since..]
+            .matches(words)
+            .count()
+    }
+
     /// A promise was broken in a way that the history does not show.
     pub(crate) fn violation(&self, what: impl Display) {
         self.history.violation(what);

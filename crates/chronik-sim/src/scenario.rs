@@ -34,6 +34,8 @@ pub enum Scenario {
     Mistakes,
     /// [`liveness`]
     Liveness,
+    /// [`liveness::comparison`]
+    Comparison,
     /// [`liveness::flapping`]
     Flapping,
     /// [`liveness::intermittent_loss`]
@@ -58,6 +60,7 @@ impl Scenario {
             Self::LostTail => "lost-tail",
             Self::Mistakes => "mistakes",
             Self::Liveness => "liveness",
+            Self::Comparison => "comparison",
             Self::Flapping => "flapping",
             Self::IntermittentLoss => "intermittent-loss",
         }
@@ -80,6 +83,7 @@ impl Scenario {
             Self::LostTail => damage::lost_tail::run(seed, level),
             Self::Mistakes => damage::mistakes::run(seed, level),
             Self::Liveness => liveness::run(seed, level),
+            Self::Comparison => liveness::comparison::run(seed, level),
             Self::Flapping => liveness::flapping(seed, level),
             Self::IntermittentLoss => liveness::intermittent_loss(seed, level),
         }

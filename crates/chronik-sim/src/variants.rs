@@ -114,6 +114,15 @@ pub const CASES: &[Case] = &[
     case("unlisted-gaps-accepted", BrokenVariant::UnlistedGapsAccepted, Scenario::Mistakes, 200),
     case("histories-not-compared", BrokenVariant::HistoriesNotCompared, Scenario::Mistakes, 400),
     case("dead-brokers-leave-in-turn", BrokenVariant::DeadBrokersLeaveInTurn, Scenario::Mistakes, 200),
+    case("votes-time-out-early", BrokenVariant::VotesTimeOutEarly, Scenario::Comparison, 60),
+    case("minority-keeps-its-leader", BrokenVariant::MinorityKeepsItsLeader, Scenario::Comparison, 60),
+    case("moves-never-undone", BrokenVariant::MovesNeverUndone, Scenario::Comparison, 60),
+    case("consumer-load-ignored", BrokenVariant::ConsumerLoadIgnored, Scenario::Comparison, 60),
+    case("slow-disk-keeps-its-place", BrokenVariant::SlowDiskKeepsItsPlace, Scenario::Comparison, 60),
+    case("leaves-every-isr", BrokenVariant::LeavesEveryIsr, Scenario::Comparison, 60),
+    case("slow-node-leaves-one-copy", BrokenVariant::SlowNodeLeavesOneCopy, Scenario::Comparison, 60),
+    case("stays-aside-among-equals", BrokenVariant::StaysAsideAmongEquals, Scenario::Comparison, 60),
+    case("moves-for-blocked-dials", BrokenVariant::MovesForBlockedDials, Scenario::Comparison, 60),
 ];
 
 const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {

@@ -163,7 +163,7 @@ fn not_running(id: usize) -> Error {
 pub struct Addresses {
     first_id: usize,
     /// The nodes' hosts, in the order of their ids.
-    pub hosts: [String; NODES],
+    pub hosts: Vec<String>,
     /// The Kafka port of the first node.
     pub first_port: u16,
     /// The listeners for Kafka clients, in the order of the ids.
@@ -179,7 +179,7 @@ impl Addresses {
     /// Reserved loopback ports for three nodes whose ids begin at `first_id`.
     pub fn loopback(first_id: usize) -> Result<Self, Error> {
         let reserved = Reserved::consecutive(2 * NODES)?;
-        let hosts = ["127.0.0.1"; NODES].map(str::to_owned);
+        let hosts = vec!["127.0.0.1".to_owned(); NODES];
         let first_port = reserved[0].address.port();
         Ok(Self {
             first_id,
@@ -188,18 +188,18 @@ impl Addresses {
         })
     }
 
-    /// The nodes 1 to 3, each on its host of a network.
+    /// The nodes of a network, each on its host.
     pub fn in_network(network: Network) -> Self {
-        let hosts = [1, 2, 3].map(|id| network.host(id));
+        let hosts = network.ids().map(|id| network.host(id)).collect();
         Self {
             network: Some(network),
             ..Self::at(hosts, KAFKA_PORT)
         }
     }
 
-    fn at(hosts: [String; NODES], first_port: u16) -> Self {
+    fn at(hosts: Vec<String>, first_port: u16) -> Self {
         let every_other_port = |first: u16| {
-            let ports = hosts.iter().zip([first, first + 2, first + 4]);
+            let ports = hosts.iter().zip((first..).step_by(2));
             ports.map(|(host, port)| format!("{host}:{port}")).collect()
         };
         Self {
@@ -215,7 +215,7 @@ impl Addresses {
 
     /// The node ids.
     pub fn ids(&self) -> Range<usize> {
-        self.first_id..self.first_id + NODES
+        self.first_id..self.first_id + self.hosts.len()
     }
 
     /// A node's listener for Kafka clients.
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn nodes_have_an_address_for_clients_and_the_next_port_for_each_other() {
-        let addresses = Addresses::at([1, 2, 3].map(|id| format!("10.0.0.{id}")), 9092);
+        let addresses = Addresses::at([1, 2, 3].map(|id| format!("10.0.0.{id}")).into(), 9092);
         assert_eq!(
             addresses.kafka,
             ["10.0.0.1:9092", "10.0.0.2:9094", "10.0.0.3:9096"]

@@ -1,4 +1,4 @@
-//! A network namespace for each of three nodes, joined by a bridge. A cut link drops packets
+//! A network namespace for each node, joined by a bridge. A cut link drops packets
 //! silently; it does not refuse connections.
 //!
 //! ```text
@@ -11,6 +11,7 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
+use std::ops::RangeInclusive;
 use std::os::fd::AsRawFd;
 use std::process::{Command, Stdio};
 
@@ -19,7 +20,7 @@ use crate::Error;
 /// A MAC address that no interface has.
 const BLACK_HOLE: &str = "02:00:00:00:00:00";
 
-/// The namespaces of the nodes 1 to 3.
+/// The namespaces of the nodes, whose ids begin at 1.
 #[derive(Debug)]
 pub struct Network {
     subnet: u8,
@@ -35,6 +36,11 @@ impl Network {
     /// Creates the bridge in the calling thread's namespace. That must be a private one, from
     /// [`Self::isolate_thread`] or `unshare --net`, and the network must be used and dropped there.
     pub fn new(subnet: u8) -> Result<Self, Error> {
+        Self::with_nodes(subnet, 3)
+    }
+
+    /// As [`Self::new`], for another number of nodes than three.
+    pub fn with_nodes(subnet: u8, count: usize) -> Result<Self, Error> {
         let bridge = bridge(subnet);
         ip(&format!("link add {bridge} type bridge"))?;
         let mut network = Self {
@@ -46,7 +52,7 @@ impl Network {
             network.host(254)
         ))?;
         ip(&format!("link set {bridge} up"))?;
-        for id in 1..=3 {
+        for id in 1..=count {
             let (link, host) = (network.link(id), network.host(id));
             network.nodes.push(new_namespace(|pid| {
                 let peer = format!("peer name eth0 netns {pid}");
@@ -60,6 +66,11 @@ impl Network {
             })?;
         }
         Ok(network)
+    }
+
+    /// The node ids.
+    pub fn ids(&self) -> RangeInclusive<usize> {
+        1..=self.nodes.len()
     }
 
     /// A node's IP address.
@@ -100,6 +111,12 @@ impl Network {
             "tc",
             &format!("qdisc replace dev {} root {limit}", self.link(id)),
         )
+    }
+
+    /// Limits the packets that leave a node, to other nodes and to clients together. Needs `tc`.
+    pub fn throttle_outbound(&self, id: usize, rate: &str) -> Result<(), Error> {
+        let limit = format!("qdisc replace dev eth0 root tbf rate {rate} burst 64kb latency 400ms");
+        self.within(id, || run("tc", &limit))
     }
 
     /// Limits both directions between two nodes to a rate, on a cable of their own. Needs `tc`.
@@ -154,7 +171,7 @@ impl Network {
 
     /// Undoes [`Self::filter`] and [`Self::throttle_link`].
     pub fn repair(&self) -> Result<(), Error> {
-        (1..=3).try_for_each(|id| {
+        self.ids().try_for_each(|id| {
             self.within(id, || {
                 // Most nodes have no such cable.
                 let _ = ip("link delete slow");
@@ -182,7 +199,7 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         // Leftover links have only IPv6 addresses, which makes resolvers reject 127.0.0.1.
-        for id in 1..=3 {
+        for id in self.ids() {
             let _ = ip(&format!("link delete {}", self.link(id)));
         }
         let _ = ip(&format!("link delete {}", bridge(self.subnet)));

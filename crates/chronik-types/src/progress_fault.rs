@@ -125,7 +125,7 @@ pub enum Holdup {
     Stopped,
 }
 
-/// By leader. The node holds up no leader that is left out.
+/// By leader, which may be the node itself. It holds up no leader that is left out.
 pub type Holdups = BTreeMap<NodeId, Holdup>;
 
 /// `all` are numbered from 1.

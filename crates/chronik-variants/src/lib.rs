@@ -186,6 +186,8 @@ pub enum BrokenVariant {
     SlowNodeLeavesOneCopy,
     /// A node stays aside while all nodes are slow.
     StaysAsideAmongEquals,
+    /// A node steps aside when new connections fail, although the old ones carry all work.
+    MovesForBlockedDials,
 }
 
 #[cfg(not(feature = "sim"))]

@@ -1,10 +1,12 @@
 //! One of three nodes with default settings gets a fault that does not end (I22). Each node has a network namespace.
+//! `combined` has the cases with load or several faults.
 //!
 //! ```text
 //! new cluster ─► clients work ─► fault ─► no record is held up after the bound ─► the status names the fault
 //!             ─► repair ─► healthy
 //! ```
 
+mod combined;
 mod dns;
 mod traffic;
 
@@ -16,6 +18,7 @@ use chronik_testkit::{Addresses, Cluster, Launcher, Network};
 use clap::ValueEnum;
 use serde_json::Value;
 
+use self::combined::Combined;
 use self::dns::{NameServers, RESOLV_CONF};
 use self::traffic::{TOPIC, Traffic};
 use super::Options;
@@ -54,9 +57,41 @@ pub(super) enum Outage {
     Saturated,
     /// The two other nodes vanish, and a consumer reads from this one
     LastSurvivor,
+    /// Twelve consumers replay a partition, and all nodes have links of 40 Mbit/s
+    Replay,
+    /// All links between the nodes fail for 12 s
+    AllLinks,
+    /// Of five nodes, two lose their link, and then the controller dies, which shares a partition with each
+    UnrelatedLink,
+    /// One node's disk is slow, and then another's port closes
+    DiskThenPort,
+    /// The same in the other order
+    PortThenDisk,
+    /// Of five nodes, the controller and one more are cut off
+    Zone,
+    /// The controller dies beside a slow disk
+    DeathBesideSlowDisk,
 }
 
 impl Outage {
+    /// `None` for a single fault of one node.
+    const fn combined(self) -> Option<Combined> {
+        Some(match self {
+            Self::Replay => Combined::Replay,
+            Self::AllLinks => Combined::AllLinks,
+            Self::UnrelatedLink => Combined::UnrelatedLink,
+            Self::DiskThenPort => Combined::DiskAndPort {
+                is_disk_first: true,
+            },
+            Self::PortThenDisk => Combined::DiskAndPort {
+                is_disk_first: false,
+            },
+            Self::Zone => Combined::Zone,
+            Self::DeathBesideSlowDisk => Combined::DeathBesideSlowDisk,
+            _ => return None,
+        })
+    }
+
     const fn bound(self) -> Duration {
         Duration::from_secs(match self {
             Self::DiskStalls | Self::LightLoss => 60,
@@ -78,8 +113,8 @@ impl Outage {
             Self::LargePackets | Self::ControllerLargePackets => "(large_packets)",
             Self::Loss | Self::SlowLink => "the link from",
             Self::DiskStalls => " disk ",
-            Self::LightLoss | Self::Saturated => "",
             Self::LastSurvivor => "no active controller",
+            _ => "",
         }
     }
 }
@@ -109,7 +144,12 @@ pub(super) fn run(mut options: Options) -> Result<String, Failure> {
         options.work = root.join(&name);
         let _ = std::fs::remove_dir_all(&options.work);
         std::fs::create_dir_all(&options.work).map_err(Failure::io(options.work.display()))?;
-        match Site::start(&options).and_then(|mut site| site.exercise(*outage)) {
+        let combined = outage.combined();
+        let exercise = |mut site: Site<'_>| match combined {
+            Some(combined) => combined.run(&mut site),
+            None => site.exercise(*outage),
+        };
+        match Site::start(&options, combined.map_or(3, Combined::nodes)).and_then(exercise) {
             Ok(summary) => {
                 println!("{name}: {summary}");
                 let _ = std::fs::remove_dir_all(options.work.join("data"));
@@ -147,15 +187,16 @@ struct Site<'a> {
 }
 
 impl<'a> Site<'a> {
-    fn start(options: &'a Options) -> Result<Self, Failure> {
+    fn start(options: &'a Options, nodes: usize) -> Result<Self, Failure> {
         let work = &options.work;
-        let network = Network::new(1)?;
+        let network = Network::with_nodes(1, nodes)?;
         let name_servers = NameServers::start(&network)?;
         std::fs::write(work.join("resolv.conf"), RESOLV_CONF)
             .map_err(Failure::io("resolv.conf"))?;
-        let voters = [1, 2, 3]
-            .map(|id| format!("{id}@node{id}.test:{INTERNAL_PORT}"))
-            .join(",");
+        let list = |entry: fn(usize) -> String, separator| {
+            Vec::from_iter((1..=nodes).map(entry)).join(separator)
+        };
+        let voters = list(|id| format!("{id}@node{id}.test:{INTERNAL_PORT}"), ",");
         let cluster = Cluster::new(Addresses::in_network(network), |id| {
             let mut launcher = Launcher::new(&options.binary, work.join(format!("data/{id}")));
             launcher
@@ -187,10 +228,8 @@ impl<'a> Site<'a> {
             cluster,
             name_servers,
         };
-        site.command(
-            1,
-            "tls init --dir pki --host node1.test --host node2.test --host node3.test",
-        )?;
+        let hosts = list(|id| format!("--host node{id}.test"), " ");
+        site.command(1, &format!("tls init --dir pki {hosts}"))?;
         site.cluster.start_all()?;
         Ok(site)
     }
@@ -264,11 +303,7 @@ impl<'a> Site<'a> {
         }
         let mut traffic =
             Traffic::start(self.options, self.cluster.addresses.kafka_of(sick), written)?;
-        for _ in 0..2 {
-            traffic.run_for(Duration::from_secs(1))?;
-            traffic.drain(PATIENCE)?;
-        }
-        traffic.held_up_until.clear();
+        traffic.warm_up(PATIENCE)?;
         let began = Instant::now();
         self.inject(outage, [sick, peer, third])?;
         if outage == Outage::LastSurvivor {
@@ -340,7 +375,8 @@ impl<'a> Site<'a> {
                 self.cluster.take(sick)?.kill()?;
                 return Ok(self.cluster.spawn(sick)?);
             }
-            Outage::DiskStalls | Outage::Saturated => return Ok(()),
+            // `suffer` and `combined` inject the others.
+            _ => return Ok(()),
         };
         Ok(links
             .iter()

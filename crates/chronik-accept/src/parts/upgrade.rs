@@ -3,7 +3,7 @@
 //! Each node is stopped with SIGTERM and started again with the new binary on the same directory.
 //! After every step the cluster must acknowledge writes to all partitions, accept commits and create
 //! a topic. Preferred leaders are restored first, so that in a mixed cluster each version both leads
-//! and follows the other. Then the feature level is finalised: see [`finalise`]. At the end
+//! and follows the other. The controller of each mixed cluster is killed. Then the feature level is finalised: see [`finalise`]. At the end
 //! everything is read back and the history is checked.
 //!
 //! The part `preview` starts from a binary with feature level 1. The part `secured` starts from a
@@ -163,7 +163,35 @@ async fn roll(
     create_configured(cluster, &client, &name).await?;
     topics.insert(name.clone(), describe(&client, &name).await?);
     let phase = format!("{upgraded} of 3 nodes upgraded");
-    clients.check_progress(&phase, outcome).await
+    clients.check_progress(&phase, outcome).await?;
+    if (1..NODES.len()).contains(&upgraded) {
+        // Twice, so that an old node and a new one have to elect each other whichever node was the controller.
+        for _ in 0..2 {
+            kill_controller(setup, cluster, clients, &phase, outcome).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Kills the controller, checks the cluster without it, and starts it again with the same binary.
+async fn kill_controller(
+    setup: &Setup,
+    cluster: &mut Cluster,
+    clients: &Clients,
+    phase: &str,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let controller = cluster.controller().await?;
+    cluster.kill(controller)?;
+    clients
+        .check_progress(
+            &format!("{phase}, and controller {controller} killed"),
+            outcome,
+        )
+        .await?;
+    cluster.start(controller)?;
+    cluster.nodes.wait_healthy(setup.chronik(), NODE_TIMEOUT)?;
+    Ok(())
 }
 
 /// Elects preferred leaders, and waits until every node leads a partition of the topic.

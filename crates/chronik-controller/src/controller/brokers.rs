@@ -346,14 +346,13 @@ fn update_health(
             let handed_over = rules.change(state, &state.isr);
             let leader = handed_over.as_ref().unwrap_or(state).leader;
             let min_isr = image.min_isr(&topic.name, state);
-            let may_leave = controller
-                .isr_min_without(
-                    &broker,
-                    &topic.name,
-                    leader.filter(|leader| *leader != node),
-                    min_isr,
-                )
-                .is_some_and(|least| isr.len() >= least);
+            let least = controller.isr_min_without(
+                &broker,
+                &topic.name,
+                leader.filter(|leader| *leader != node),
+                min_isr,
+            );
+            let may_leave = least.is_some_and(|least| isr.len() >= least);
             // No follower could ever rejoin a leader that it cannot reach, so a member of the ELR takes over.
             let can_lead = |other: &NodeId| {
                 image
@@ -363,6 +362,21 @@ fn update_health(
             let yields_to_elr = request.status == WantedStatus::Unreachable
                 && state.isr == [node]
                 && state.elr.iter().any(can_lead);
+            // A broker that does harm only as a follower is better left as the leader where it has to stay in the ISR.
+            let leads_well = broker.has_fault()
+                && controller
+                    .holdups
+                    .get(&node)
+                    .is_some_and(|holdups| !holdups.contains_key(&node));
+            if leads_well
+                && state.leader == Some(node)
+                && least.is_some()
+                && !may_leave
+                && !yields_to_elr
+                && !broker.disk_full
+            {
+                continue;
+            }
             let change = if may_leave || yields_to_elr {
                 rules.change(state, &isr)
             } else {

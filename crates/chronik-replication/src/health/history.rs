@@ -34,12 +34,22 @@ const CONFIRMED_AFTER: Duration = Duration::from_secs(10);
 /// How long a broker stays after its move was first undone.
 const HOLD_MIN: Duration = Duration::from_secs(300);
 
+/// The state of a move that may only have moved the load.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Trial {
+    /// The fault still shows, perhaps only in the last seconds' samples.
+    Pending,
+    FaultHasEnded,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct History {
     pub(super) state: BrokerState,
     pub(super) inactive_at: Option<Instant>,
     /// When it last registered, was fenced or unfenced, or was dead. The nodes notice that at different times.
     pub(super) changed_at: Instant,
+    /// When it last registered or was dead.
+    pub(super) absent_at: Instant,
     /// When it stepped aside for slow replication, if one of its links has been narrow since its return.
     pub(super) narrow_since: Option<Instant>,
     /// When its stall was last put down to its load.
@@ -67,7 +77,10 @@ pub(super) fn is_recent(at: Option<Instant>, now: Instant, span: Duration) -> bo
 impl History {
     pub(super) fn follow(&mut self, now: Instant, state: BrokerState) {
         if self.state.broker_epoch != state.broker_epoch {
-            *self = Self::default();
+            *self = Self {
+                absent_at: now,
+                ..Self::default()
+            };
         }
         let before = std::mem::replace(&mut self.state, state);
         let serves = |state: BrokerState| state.is_active && !state.aside.is_some();
@@ -113,10 +126,15 @@ impl History {
             .take_if(|since| is_failure || now.since(*since) >= CONFIRMED_AFTER);
     }
 
-    /// Whether it has stepped aside recently, but at least `earliest` ago, and has had no fault without its load.
-    pub(super) fn is_on_trial(&self, now: Instant, earliest: Duration) -> bool {
-        let age = self.on_trial_since.map(|since| now.since(since));
-        age.is_some_and(|age| (earliest..TRIAL).contains(&age)) && self.suspected_at < now
+    /// What is known about its move, if that is recent but at least `earliest` ago.
+    pub(super) fn trial(&self, now: Instant, earliest: Duration) -> Option<Trial> {
+        let age = now.since(self.on_trial_since?);
+        let trial = if self.suspected_at < now {
+            Trial::FaultHasEnded
+        } else {
+            Trial::Pending
+        };
+        (earliest..TRIAL).contains(&age).then_some(trial)
     }
 
     /// Its stepping aside has only moved the stall, so it returns and does not count as unstable.

@@ -6,12 +6,10 @@ use chronik_types::{AsideCause, CollectBTree, Holdup, Holdups, NodeId};
 use chronik_variants::BrokenVariant;
 
 use super::verdict::FACTOR;
+use super::waits::WAITING_MS;
 use super::{Aside, ClusterView, Waits, Window};
 
-/// The recent mean of a commit that has waited for a second.
-const WAITING_MS: u16 = 90;
-
-/// The leaders whose commits wait for `node`, or would.
+/// The leaders whose commits wait for `node`, or would. It is among them unless it does harm only as a follower.
 pub(super) fn held_up_leaders(
     cluster: &ClusterView,
     node: NodeId,
@@ -25,7 +23,7 @@ pub(super) fn held_up_leaders(
             .filter(|other| *other != node)
     };
     let links = |other| [cluster.waits(node, other), cluster.waits(other, node)];
-    let has_failed = |other| links(other).iter().any(|link| link.failure.is_some());
+    let has_failed = |other| links(other).iter().any(|link| link.has_failed());
     // Without metadata it would not follow a new leader.
     let is_cut_off = cluster.controller.is_some_and(has_failed);
     let is_in_links = aside.disk_fault.is_none()
@@ -34,9 +32,14 @@ pub(super) fn held_up_leaders(
             Some(AsideCause::FailedLinks | AsideCause::SlowReplication)
         );
     if is_cut_off || !is_in_links || BrokenVariant::LeavesEveryIsr.is_active() {
-        return others().collect_btree();
+        return cluster.brokers.keys().copied().collect_btree();
     }
     let mut leaders: BTreeSet<_> = others().filter(|other| has_failed(*other)).collect_btree();
+    if others().any(|other| {
+        has_failed(other) && cluster.waits(node, other).commits.recent.mean_ms >= WAITING_MS
+    }) {
+        leaders.insert(node);
+    }
     let windows: [fn(Waits) -> Window; 2] = [|waits| waits.recent, |waits| waits.minute];
     for window in windows {
         let of = |other| {
@@ -47,6 +50,9 @@ pub(super) fn held_up_leaders(
         };
         let stalls = others().flat_map(of).filter(|waits| waits.is_stalled);
         if let Some(longest) = stalls.map(|waits| waits.mean_ms).max() {
+            let own_commits =
+                others().map(|other| window(cluster.waits(node, other).commits).mean_ms);
+            leaders.extend((own_commits.max() > Some(longest / FACTOR)).then_some(node));
             leaders.extend(
                 others().filter(|other| of(*other).any(|waits| waits.mean_ms > longest / FACTOR)),
             );

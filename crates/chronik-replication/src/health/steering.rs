@@ -2,7 +2,8 @@
 //!
 //! The node cannot tell whether it was replaced or is the last survivor, so it serves whatever it can, and never gives an
 //! answer that it knows to be false. A client that only waits gets a retriable error. It would ask this node again for the
-//! leader or the coordinator, so its connection is closed at that lookup, and it connects to another node.
+//! leader or the coordinator, so its connection is closed at that lookup, and it connects to another node. The Java client
+//! would be back before it asks again, so its error comes with a throttle time, during which it asks another node.
 //!
 //! | the client | gets |
 //! |---|---|
@@ -23,6 +24,8 @@ pub const PATIENCE: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The least time that a connection lasts, and that a request waits for the controller.
 const CONNECTION_MIN: Duration = Duration::from_secs(3);
+/// Longer than the Java client backs off between two Metadata requests.
+const THROTTLE: Duration = Duration::from_secs(2);
 /// For a library that backs off, this time with closed connections alternates with the same time without. librdkafka
 /// resets its backoff after 10 s.
 const ROUND: Duration = Duration::from_secs(12);
@@ -30,10 +33,10 @@ const ROUND: Duration = Duration::from_secs(12);
 /// How a client library reacts to errors and closed connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Library {
-    /// It sends Metadata on the connection that got the error. Otherwise any repeated lookup counts as a sign of waiting.
-    shares_connection: bool,
     /// It reports an error once it has no connection left, on which kcat exits, and reconnects ever more slowly.
     needs_connection: bool,
+    /// It sends no lookup to a node that throttles it.
+    avoids_throttle: bool,
 }
 
 /// By a part of the software name in ApiVersions.
@@ -41,8 +44,8 @@ const LIBRARIES: [(&str, Library); 3] = [
     (
         "apache-kafka-java",
         Library {
-            shares_connection: true,
             needs_connection: false,
+            avoids_throttle: true,
         },
     ),
     ("rdkafka", Library::LIBRDKAFKA),
@@ -51,13 +54,13 @@ const LIBRARIES: [(&str, Library); 3] = [
 
 impl Library {
     const LIBRDKAFKA: Self = Self {
-        shares_connection: true,
         needs_connection: true,
+        avoids_throttle: false,
     };
     /// franz-go, and any library that is not listed.
     const OTHER: Self = Self {
-        shares_connection: false,
         needs_connection: false,
+        avoids_throttle: false,
     };
 
     /// The library with this software name.
@@ -75,15 +78,6 @@ pub struct CutOff {
     pub since: Instant,
     /// Whether the ports of all other nodes refuse connections, as they do when the processes have ended.
     pub is_last_survivor: bool,
-}
-
-/// A request whose response says where to go next.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Lookup {
-    /// Metadata, or InitProducerId, which any node can serve.
-    Metadata,
-    /// FindCoordinator.
-    Coordinator,
 }
 
 /// Why a client should ask another node, in ascending order of urgency.
@@ -105,11 +99,14 @@ pub struct Steering {
     need: Need,
     fetches: Intervals,
     heartbeats: Intervals,
-    /// Since when it has written with few acks, or asked for what this node does not know.
+    /// Since when it has written with few acks to a partition that does not commit.
     unserved_since: Option<Instant>,
-    first_coordinator_lookup: Option<Instant>,
     /// When a fetch last had records.
-    served_at: Option<Instant>,
+    read_at: Option<Instant>,
+    written_at: Option<Instant>,
+    /// Whether a write or a fetch was turned away since the last call of [`Self::take_throttle`].
+    has_new_error: bool,
+    throttled_at: Option<Instant>,
 }
 
 /// Intervals that double.
@@ -144,8 +141,10 @@ impl Steering {
             fetches: Intervals::default(),
             heartbeats: Intervals::default(),
             unserved_since: None,
-            first_coordinator_lookup: None,
-            served_at: None,
+            read_at: None,
+            written_at: None,
+            has_new_error: false,
+            throttled_at: None,
         }
     }
 
@@ -158,9 +157,9 @@ impl Steering {
     /// A write goes to a partition that does not commit. Returns whether it is to fail.
     pub fn on_stalled_write(&mut self, now: Instant, acks: Acks) -> bool {
         if acks != Acks::All {
-            return self.note_unserved(now, Need::LosesWrites);
+            return self.on_unreplicated_write(now);
         }
-        self.need = self.need.max(Need::Waits);
+        self.turn_away(Need::Waits);
         true
     }
 
@@ -168,12 +167,12 @@ impl Steering {
     pub fn on_fetch(&mut self, now: Instant, has_records: bool) -> bool {
         if has_records {
             self.fetches.next = None;
-            self.served_at = Some(now);
+            self.read_at = Some(now);
             return false;
         }
         let is_due = self.fetches.is_due(now);
         if is_due {
-            self.need = self.need.max(Need::Waits);
+            self.turn_away(Need::Waits);
         }
         is_due
     }
@@ -183,44 +182,56 @@ impl Steering {
         self.heartbeats.is_due(now)
     }
 
-    /// The client asks for a topic that may have been created since the node was cut off.
-    pub fn on_unknown_topic(&mut self, now: Instant) {
-        self.note_unserved(now, Need::Waits);
-    }
-
     /// A request has waited for the controller since `began`. Returns whether it is to fail.
-    pub fn on_controller_wait(&mut self, now: Instant, began: Instant) -> bool {
-        let has_waited = now.since(began.max(self.cut_off_since)) >= CONNECTION_MIN;
-        if has_waited {
-            self.need = self.need.max(Need::Waits);
-        }
-        has_waited
+    #[must_use]
+    pub fn is_stranded(&self, now: Instant, began: Instant) -> bool {
+        now.since(began.max(self.cut_off_since)) >= CONNECTION_MIN
     }
 
-    /// Returns whether to close the connection instead of responding.
-    pub fn on_lookup(&mut self, now: Instant, lookup: Lookup, cut_off: CutOff) -> bool {
-        let is_repeated = match lookup {
-            Lookup::Metadata => !self.library.shares_connection,
-            Lookup::Coordinator => {
-                now.since(*self.first_coordinator_lookup.get_or_insert(now)) >= PATIENCE
-            }
-        };
+    /// A write goes to a partition that still commits.
+    pub const fn on_served_write(&mut self, now: Instant) {
+        self.written_at = Some(now);
+    }
+
+    /// The client asks where to go. Returns whether to close the connection instead of responding.
+    ///
+    /// Clients ask after an error, which may have come on another connection or from another node that is cut off.
+    pub fn on_lookup(&mut self, now: Instant, cut_off: CutOff) -> bool {
         if self.need == Need::LosesWrites {
             return true;
         }
-        let is_reading = self.served_at.is_some_and(|at| now.since(at) < PATIENCE);
+        let is_recent = |at: Option<Instant>| at.is_some_and(|at| now.since(at) < PATIENCE);
+        let is_served =
+            is_recent(self.read_at) || (is_recent(self.written_at) && self.need == Need::None);
         let is_pause = now.since(cut_off.since).as_secs() / ROUND.as_secs() % 2 == 1;
-        (is_repeated || self.need == Need::Waits)
-            && now.since(self.opened_at) >= CONNECTION_MIN
-            && !is_reading
+        now.since(self.opened_at) >= CONNECTION_MIN
+            && !is_served
             && !(self.library.needs_connection && (is_pause || cut_off.is_last_survivor))
     }
 
-    fn note_unserved(&mut self, now: Instant, need: Need) -> bool {
+    /// The throttle time of a Produce or Fetch response. It leaves time for the partitions that this node still serves.
+    pub fn take_throttle(&mut self, now: Instant) -> Duration {
+        let is_due = self
+            .throttled_at
+            .is_none_or(|at| now.since(at) >= THROTTLE + CONNECTION_MIN);
+        if std::mem::take(&mut self.has_new_error) && is_due && self.library.avoids_throttle {
+            self.throttled_at = Some(now);
+            THROTTLE
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    fn turn_away(&mut self, need: Need) {
+        self.need = self.need.max(need);
+        self.has_new_error = true;
+    }
+
+    fn on_unreplicated_write(&mut self, now: Instant) -> bool {
         let is_due = now.since(*self.unserved_since.get_or_insert(now)) >= CONNECTION_MIN;
         if is_due {
             self.unserved_since = None;
-            self.need = self.need.max(need);
+            self.turn_away(Need::LosesWrites);
         }
         is_due
     }
@@ -238,7 +249,6 @@ mod tests {
     /// and reconnects at once.
     fn closes(
         software: &str,
-        lookup: Lookup,
         is_last_survivor: bool,
         request: impl Fn(&mut Steering, Instant),
     ) -> Vec<u64> {
@@ -250,7 +260,7 @@ mod tests {
         let mut steering = Steering::new(cut_off, Library::named(software), Instant::default());
         let closed = (0..30).filter(|second| {
             request(&mut steering, at(*second));
-            let is_closed = steering.on_lookup(at(*second), lookup, cut_off);
+            let is_closed = steering.on_lookup(at(*second), cut_off);
             if is_closed {
                 steering = Steering::new(cut_off, Library::named(software), at(*second));
             }
@@ -268,25 +278,19 @@ mod tests {
     #[test]
     fn a_waiting_producer_is_disconnected_every_three_seconds_and_librdkafka_gets_pauses() {
         assert_eq!(
-            closes(JAVA, Lookup::Metadata, false, write(Acks::All)),
+            closes(JAVA, false, write(Acks::All)),
             Vec::from_iter((0..30).step_by(3))
         );
         assert_eq!(
-            closes(LIBRDKAFKA, Lookup::Metadata, false, write(Acks::All)),
+            closes(LIBRDKAFKA, false, write(Acks::All)),
             [0, 3, 6, 9, 24, 27]
         );
     }
 
     #[test]
     fn librdkafka_keeps_its_connection_to_the_last_survivor_unless_it_may_lose_writes() {
-        assert_eq!(
-            closes(LIBRDKAFKA, Lookup::Metadata, true, write(Acks::All)),
-            []
-        );
-        assert_eq!(
-            closes(LIBRDKAFKA, Lookup::Metadata, true, write(Acks::Leader))[..2],
-            [3, 7]
-        );
+        assert_eq!(closes(LIBRDKAFKA, true, write(Acks::All)), []);
+        assert_eq!(closes(LIBRDKAFKA, true, write(Acks::Leader))[..2], [3, 7]);
     }
 
     #[test]
@@ -294,22 +298,36 @@ mod tests {
         let fetch = |has_records| {
             move |steering: &mut Steering, now| _ = steering.on_fetch(now, has_records)
         };
-        for lookup in [Lookup::Metadata, Lookup::Coordinator] {
-            assert_eq!(closes(JAVA, lookup, false, fetch(true)), []);
-            assert_eq!(closes(JAVA, lookup, false, fetch(false))[..2], [1, 4]);
-        }
+        assert_eq!(closes(JAVA, false, fetch(true)), []);
+        assert_eq!(closes(JAVA, false, fetch(false))[..2], [0, 3]);
     }
 
     #[test]
-    fn lookups_alone_close_a_connection_if_the_errors_arrive_on_another() {
-        assert_eq!(closes(JAVA, Lookup::Metadata, false, |_, _| {}), []);
-        assert_eq!(
-            closes(JAVA, Lookup::Coordinator, false, |_, _| {})[..2],
-            [1, 4]
-        );
-        assert_eq!(
-            closes(FRANZ_GO, Lookup::Metadata, false, |_, _| {})[..2],
-            [0, 3]
-        );
+    fn a_lookup_closes_any_connection_that_is_not_being_served() {
+        assert_eq!(closes(FRANZ_GO, false, |_, _| {})[..2], [0, 3]);
+        assert_eq!(closes(JAVA, false, Steering::on_served_write), []);
+    }
+
+    #[test]
+    fn only_java_is_throttled_and_only_with_an_error() {
+        for (software, expected) in [(JAVA, &[2, 7][..]), (LIBRDKAFKA, &[])] {
+            let since = Instant::default();
+            let mut steering = Steering::new(
+                CutOff {
+                    since,
+                    is_last_survivor: false,
+                },
+                Library::named(software),
+                since,
+            );
+            let throttled = (0..20).filter(|second| {
+                let now = since + Duration::from_secs(*second);
+                if (2..10).contains(second) {
+                    steering.on_stalled_write(now, Acks::All);
+                }
+                !steering.take_throttle(now).is_zero()
+            });
+            assert_eq!(throttled.collect::<Vec<_>>(), expected);
+        }
     }
 }

@@ -10,19 +10,17 @@ use std::time::Duration;
 use chronik_types::{AsideCause, CollectBTree, Instant, NodeId};
 use chronik_variants::BrokenVariant;
 
-use super::history::{History, SETTLING, is_recent};
+use super::history::{History, SETTLING, Trial, is_recent};
 use super::verdict::{Severity, Verdict};
+use super::waits::WAITING_MS;
 use super::{Aside, Assessment, BrokerState, ClusterView, holdups};
 
-/// A link is narrow while its size delays a probe by this much, as it does below 3 Mbit/s.
+/// A link is narrow while its size delays a probe by this much, as it does below 3 Mbit/s or with packet loss.
 const NARROW_MS: u16 = 25;
 /// A narrow link may suffice once the traffic has changed, so leaderships stay away for no longer.
 const NARROW_SPAN: Duration = Duration::from_secs(3600);
 /// The time that the leaderships get to return after a move was undone. No other move is made meanwhile.
 const UNDO_SPAN: Duration = Duration::from_secs(30);
-/// The least time that a lasting stall and an intermittent one take to be found.
-const LASTING_FOUND_AFTER: Duration = Duration::from_secs(3);
-const INTERMITTENT_FOUND_AFTER: Duration = Duration::from_secs(15);
 /// Clients that read this much fill a link of 6 Mbit/s. Behind a narrower one, a move is tried.
 const CLIENT_LOAD_MIN: u64 = 750_000;
 /// How long a broker still counts as overloaded, so that the finding does not come and go.
@@ -40,6 +38,17 @@ struct Candidate {
     node: NodeId,
     aside: Aside,
     severity: Severity,
+}
+
+impl Candidate {
+    /// The least time that its fault takes to be found. A later move cannot have caused it.
+    fn earliest(&self) -> Duration {
+        Duration::from_secs(if self.severity == Severity::Intermittent {
+            15
+        } else {
+            3
+        })
+    }
 }
 
 impl Supervisor {
@@ -67,7 +76,7 @@ impl Supervisor {
         let mut candidates = self.candidates(now, &running, &verdict);
         self.remove_overloaded(now, &running, &mut candidates);
 
-        let mut assessment = self.findings(now, cluster, &verdict);
+        let mut assessment = self.findings(now, cluster, &running);
         if cluster.may_step_aside {
             assessment.aside = self.fill_minority(now, cluster, &candidates);
         }
@@ -99,7 +108,10 @@ impl Supervisor {
                 Some(broker) => {
                     broker.is_active &= !is_recent(history.inactive_at, now, SETTLING * 2)
                 }
-                None => history.changed_at = now,
+                None => {
+                    history.changed_at = now;
+                    history.absent_at = now;
+                }
             }
         }
         running
@@ -190,33 +202,31 @@ impl Supervisor {
                 return true;
             }
             let history = &self.brokers[&candidate.node];
+            let is_new = !history.state.aside.is_some();
             let is_load = history.is_held(now)
-                || (!history.state.aside.is_some()
+                || (is_new
                     && (self.undo_moves_before(now, candidate)
                         || serves_most_clients(running, candidate, &suspects)));
             if is_load && let Some(history) = self.brokers.get_mut(&candidate.node) {
                 history.overloaded_at = Some(now);
             }
-            !is_load
+            // One move is judged before the next is made.
+            let is_pending = |history: &History| {
+                history.trial(now, candidate.earliest()) == Some(Trial::Pending)
+            };
+            let must_wait = is_new && self.brokers.values().any(is_pending);
+            !is_load && !must_wait
         });
     }
 
     /// Undoes the moves that the candidate's stall has followed. Returns whether a move is being undone.
     fn undo_moves_before(&mut self, now: Instant, candidate: &Candidate) -> bool {
-        if BrokenVariant::MovesNeverUndone.is_active() {
-            return false;
-        }
-        let earliest = if candidate.severity == Severity::Intermittent {
-            INTERMITTENT_FOUND_AFTER
-        } else {
-            LASTING_FOUND_AFTER
-        };
-        for history in self
-            .brokers
-            .values_mut()
-            .filter(|history| history.is_on_trial(now, earliest))
-        {
-            history.undo(now);
+        for history in self.brokers.values_mut() {
+            if history.trial(now, candidate.earliest()) == Some(Trial::FaultHasEnded)
+                && !BrokenVariant::MovesNeverUndone.is_active()
+            {
+                history.undo(now);
+            }
         }
         self.brokers
             .values()
@@ -257,7 +267,7 @@ impl Supervisor {
     }
 
     /// The parts of the assessment that do not depend on who is aside.
-    fn findings(&self, now: Instant, cluster: &ClusterView, verdict: &Verdict) -> Assessment {
+    fn findings(&self, now: Instant, cluster: &ClusterView, running: &ClusterView) -> Assessment {
         let brokers_with = |at: fn(&History) -> Option<Instant>, span| {
             let recent = self
                 .brokers
@@ -272,20 +282,41 @@ impl Supervisor {
                 .iter()
                 .filter_map(|(to, waits)| Some(((*from, *to), waits.failure?)))
         });
-        let failed = verdict
-            .stalls
-            .iter()
-            .filter(|(_, severity)| *severity == Severity::Failed);
         Assessment {
             overloaded: brokers_with(|history| history.overloaded_at, OVERLOADED_SPAN),
             restored: brokers_with(|history| history.undone_at, UNDO_SPAN),
             disk_faults: reports()
                 .filter_map(|(node, report)| Some((*node, report.disk_fault?)))
                 .collect_btree(),
+            partly_reachable: self.partly_reachable(now, cluster, running),
             failed_links: failed_links.collect_btree(),
-            partly_reachable: failed.flat_map(|(ends, _)| *ends).collect_btree(),
             ..Assessment::default()
         }
+    }
+
+    /// The nodes notice a failure at different times, so once one link has failed, those that are failing count too.
+    fn partly_reachable(
+        &self,
+        now: Instant,
+        cluster: &ClusterView,
+        running: &ClusterView,
+    ) -> BTreeSet<NodeId> {
+        let is_present = |node: &&NodeId| now.since(self.brokers[node].absent_at) >= SETTLING;
+        let nodes = || running.brokers.keys().filter(is_present).copied();
+        if nodes().all(|node| cluster.brokers[&node].is_active) {
+            return BTreeSet::new();
+        }
+        let links = || {
+            nodes().flat_map(|from| nodes().map(move |to| ([from, to], cluster.waits(from, to))))
+        };
+        let has_failure = links().any(|(_, waits)| waits.failure.is_some());
+        let failing = links().filter(|(_, waits)| {
+            waits.failure.is_some() || waits.link.recent.mean_ms >= WAITING_MS
+        });
+        failing
+            .filter(|_| has_failure)
+            .flat_map(|(ends, _)| ends)
+            .collect_btree()
     }
 
     /// The brokers from which leaderships would probably move again if they returned to them.
@@ -323,7 +354,7 @@ fn has_narrow_link(cluster: &ClusterView, node: NodeId) -> bool {
         report.peers.iter().any(|(to, waits)| {
             [*from, *to].contains(&node)
                 && cluster.brokers.contains_key(to)
-                && waits.link.recent.mean_ms >= NARROW_MS
+                && waits.link.recent.mean_ms.max(waits.link.minute.mean_ms) >= NARROW_MS
         })
     })
 }

@@ -240,15 +240,17 @@ fn a_move_that_the_stall_follows_is_undone_and_tried_again_at_growing_intervals(
         let (changes, last) = run(nodes, 1200, |from, to, _, aside| {
             when(from == leader(aside) && from != to, Wait(2000))
         });
-        let expected = [
-            (3, vec![1]),
-            (9, vec![]),
-            (309, vec![1]),
-            (316, vec![]),
-            (916, vec![1]),
-            (922, vec![]),
-        ];
-        assert_eq!(changes, expected, "{nodes} nodes");
+        let aside: Vec<_> = changes.iter().map(|(_, aside)| &aside[..]).collect();
+        assert_eq!(aside, [&[1][..], &[]].repeat(3), "{nodes} nodes");
+        let spans: Vec<_> = changes
+            .windows(2)
+            .map(|pair| pair[1].0 - pair[0].0)
+            .collect();
+        assert_eq!([spans[1], spans[3]], [300, 600]);
+        assert!(
+            spans.iter().step_by(2).all(|span| *span < 10),
+            "{changes:?}"
+        );
         assert_eq!(last.overloaded, [NodeId::new(1)].into());
     }
     let disk = |from, to, _, aside: &[i32]| {
@@ -313,9 +315,9 @@ fn the_worst_fault_gets_the_place_whichever_came_first() {
 fn a_node_whose_disk_fails_takes_no_place() {
     let script = |from, to, _| match (from, to) {
         (1, 1) => Disk(DiskFault::WriteErrors, 0),
-        _ => when(to == 2 && from != 2, Failure),
+        _ => when([2, 3].contains(&to) && from != to, Failure),
     };
-    assert_eq!(changes(3, script), [(0, vec![1, 2])]);
+    assert_eq!(changes(5, script), [(0, vec![1, 2, 3])]);
 }
 
 #[test]
@@ -335,15 +337,12 @@ fn a_node_holds_up_only_the_leaders_at_the_other_end_of_its_faults() {
             .map(|(leader, holdup)| (leader.get(), *holdup))
             .collect::<Vec<_>>()
     };
-    for meets in [Failure, Wait(2000)] {
-        assert_eq!(
-            holdups(&[2, 3], meets),
-            [(2, Holdup::Slow), (3, Holdup::Slow)]
-        );
-    }
+    let slow = |nodes: &[i32]| Vec::from_iter(nodes.iter().map(|node| (*node, Holdup::Slow)));
+    assert_eq!(holdups(&[2, 3], Failure), slow(&[2, 3]));
+    assert_eq!(holdups(&[2, 3], Wait(2000)), slow(&[2, 3]));
     assert_eq!(
-        holdups(&[2, 5], Failure).len(),
-        4,
+        holdups(&[2, 5], Failure),
+        slow(&[1, 2, 3, 4, 5]),
         "the controller does not reach it"
     );
 }

@@ -60,6 +60,15 @@ impl Edge {
         self.ends.iter().any(|end| nodes.contains(end))
     }
 
+    /// Whether `node` is its only end in the cover. A stall between two culprits may be the fault of either.
+    fn is_only_of(&self, node: NodeId, cover: &[NodeId]) -> bool {
+        self.touches(&[node])
+            && self
+                .ends
+                .iter()
+                .all(|end| *end == node || !cover.contains(end))
+    }
+
     /// Of an edge that is stalled.
     const fn severity(&self) -> Severity {
         if self.has_failed {
@@ -128,7 +137,7 @@ impl Verdict {
             });
             if let Some(found) = found {
                 cover = found;
-                cover.retain(|node| stalls.iter().any(|edge| edge.touches(&[*node])));
+                drop_needless(cluster, &mut cover, &stalls);
             }
         }
         for edge in &stalls {
@@ -141,15 +150,17 @@ impl Verdict {
                     .unresolved
                     .extend(edge.ends.map(|end| (end, severity)));
             }
-            for node in edge.ends.into_iter().filter(|end| cover.contains(end)) {
-                let cause = edge.cause;
-                let culprit = verdict
-                    .culprits
-                    .entry(node)
-                    .or_insert(Culprit { cause, severity });
-                culprit.cause = cause.min(culprit.cause);
-                culprit.severity = severity.max(culprit.severity);
-            }
+        }
+        for &node in &cover {
+            let evidence = || stalls.iter().filter(|edge| edge.is_only_of(node, &cover));
+            let cause = evidence().map(|edge| edge.cause).min();
+            let severity = evidence().map(Edge::severity).max();
+            let culprit = cause
+                .zip(severity)
+                .map(|(cause, severity)| Culprit { cause, severity });
+            verdict
+                .culprits
+                .extend(culprit.map(|culprit| (node, culprit)));
         }
         assert!(
             verdict.culprits.len() <= cluster.minority(),
@@ -176,7 +187,7 @@ fn edges(cluster: &ClusterView) -> Vec<Edge> {
             add(
                 ends,
                 AsideCause::FailedLinks,
-                waits.failure.is_some(),
+                waits.has_failed(),
                 waits.link,
             );
             if !BrokenVariant::CommitWaitsIgnored.is_active() {
@@ -221,6 +232,17 @@ fn best_cover(cluster: &ClusterView, graph: &[Edge], all: &[Edge]) -> Option<Vec
             .sum();
         (Reverse(serving.count()), waiting * 16 + accused)
     })
+}
+
+/// Removes the nodes that only cover waits, and no stall of their own. Those that are aside already are kept longest.
+fn drop_needless(cluster: &ClusterView, cover: &mut Vec<NodeId>, stalls: &[Edge]) {
+    let mut nodes = cover.clone();
+    nodes.sort_by_key(|node| cluster.brokers[node].aside.is_some());
+    for node in nodes {
+        if !stalls.iter().any(|edge| edge.is_only_of(node, cover)) {
+            cover.retain(|other| *other != node);
+        }
+    }
 }
 
 /// Every cover has one of the two ends of any edge.

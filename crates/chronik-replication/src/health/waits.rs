@@ -11,6 +11,8 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 const STALL_MIN: Duration = Duration::from_millis(500);
 /// A stall counts as going on for this long after it was last seen, so that its report can reach the controller.
 const CURRENT: Duration = Duration::from_secs(2);
+/// The recent mean once one wait has lasted for a second.
+pub(super) const WAITING_MS: u16 = 90;
 const MINUTE: Duration = Duration::from_secs(60);
 /// The stalled time in a minute that is a fault.
 const STALLED_PER_MINUTE: Duration = Duration::from_secs(9);

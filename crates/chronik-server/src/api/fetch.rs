@@ -75,14 +75,14 @@ impl Handler for Fetch {
             // The session advances its epoch, and keeps what it last returned for each partition.
             return throttled(begun.session.filter(|_| begun.incremental)).into();
         };
+        let mut throttle_time_ms = 0;
         if context.is_cut_off() {
             visitor.turn_away();
+            throttle_time_ms = context.steering_throttle_ms();
         }
-        Handled::Now(response::build(
-            &mut visitor,
-            begun.session.unwrap_or(0),
-            outcome,
-        ))
+        let mut completed = response::build(&mut visitor, begun.session.unwrap_or(0), outcome);
+        completed.response.throttle_time_ms = throttle_time_ms;
+        Handled::Now(completed)
     }
 }
 

@@ -196,8 +196,6 @@ fn answer(
         }
         (Err(code), _) => code,
     };
-    // The topic may have been created after this node was cut off.
-    context.note_unknown_topic();
     MetadataResponseTopic {
         error_code: code.code(),
         name: asked.name,

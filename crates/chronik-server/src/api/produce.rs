@@ -107,6 +107,7 @@ impl Handler for Produce {
         } = writer;
         Handled::Later(Box::pin(async move {
             wait(&context, &mut response, waiting, acks, deadline, &mut hints).await;
+            response.throttle_time_ms = context.steering_throttle_ms();
             if !hints.is_empty() {
                 response.node_endpoints = endpoints(&context, &hints);
             }

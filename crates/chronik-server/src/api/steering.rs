@@ -7,7 +7,7 @@ use std::time::Duration;
 use chronik_controller::MetadataImage;
 use chronik_protocol::ApiKey;
 use chronik_replication::Acks;
-use chronik_replication::health::steering::{CutOff, Library, Lookup, PATIENCE, Steering};
+use chronik_replication::health::steering::{CutOff, Library, PATIENCE, Steering};
 use chronik_types::{ErrorCode, Instant, NodeId};
 use chronik_variants::BrokenVariant;
 
@@ -60,6 +60,9 @@ impl Context {
                             .cluster_health
                             .has_stood_still(key, waits.uncommitted_from)
                 });
+            if !is_stalled {
+                steering.on_served_write(now);
+            }
             is_stalled && steering.on_stalled_write(now, acks)
         })
     }
@@ -110,31 +113,31 @@ impl Context {
         self.steer(|steering, now, _| steering.on_fetch(now, has_records))
     }
 
+    /// The throttle time of a Produce or Fetch response.
+    pub(super) fn steering_throttle_ms(&self) -> i32 {
+        super::throttle_time::millis(self.steer(|steering, now, _| steering.take_throttle(now)))
+    }
+
     /// Whether a group's heartbeat is to fail with NOT_COORDINATOR.
     pub(super) fn turns_away_heartbeat(&self) -> bool {
         self.steer(|steering, now, _| steering.on_heartbeat(now))
     }
 
-    pub(super) fn note_unknown_topic(&self) {
-        self.steer(|steering, now, _| steering.on_unknown_topic(now));
-    }
-
     /// Returns once a request for the controller has waited in vain on a node that is cut off.
     pub(super) async fn until_stranded(&self) {
         let began = self.node.env.clock.now();
-        while !self.steer(|steering, now, _| steering.on_controller_wait(now, began)) {
+        while !self.steer(|steering, now, _| steering.is_stranded(now, began)) {
             tokio::time::sleep(PATIENCE / 2).await;
         }
     }
 
     /// The time after which to close the connection, if this request is to get no response.
     pub(super) fn close_delay(&self, api_key: ApiKey) -> Option<Duration> {
-        let lookup = match api_key {
-            ApiKey::Metadata | ApiKey::InitProducerId => Lookup::Metadata,
-            ApiKey::FindCoordinator => Lookup::Coordinator,
-            _ => return None,
-        };
-        self.steer(|steering, now, cut_off| steering.on_lookup(now, lookup, cut_off))
+        let is_lookup = matches!(
+            api_key,
+            ApiKey::Metadata | ApiKey::FindCoordinator | ApiKey::InitProducerId
+        );
+        (is_lookup && self.steer(Steering::on_lookup))
             .then(|| Duration::from_millis(self.node.env.rng.below(CLOSE_DELAY_MAX_MS)))
     }
 

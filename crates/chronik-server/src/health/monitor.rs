@@ -15,6 +15,7 @@ use chronik_replication::health::{
 use chronik_types::{
     BrokerEpoch, ChronikVersion, CollectBTree, DiskFault, Instant, LinkFailure, NodeId,
 };
+use chronik_variants::BrokenVariant;
 
 use super::wire::Report;
 use crate::broker::Broker;
@@ -25,6 +26,8 @@ use crate::replica::replication::Transfer;
 const FAILURE_BEYOND_SESSION: Duration = Duration::from_millis(2500);
 /// The same for stalls.
 const STALL_BEYOND_SESSION: Duration = Duration::from_millis(3500);
+/// Work that needs a connection tries again within this time.
+const BLOCKED_SPAN: Duration = Duration::from_secs(6);
 /// An older report is not used.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 /// The round trips that a follower's lag spans on a healthy link, and the longest one that counts as distance.
@@ -165,6 +168,16 @@ impl Peer {
         self.failure.as_ref().map(|failure| match failure.reason {
             LinkFailure::LargePackets if failure.small_messages == 0 => LinkFailure::Silent,
             reason => reason,
+        })
+    }
+
+    /// Whether only new connections fail, and no work needs one.
+    fn is_dormant(&self, now: Instant, work_blocked_at: Option<Instant>) -> bool {
+        self.failure.as_ref().is_some_and(|failure| {
+            failure.reason != LinkFailure::LargePackets
+                && failure.small_messages > 0
+                && work_blocked_at.is_none_or(|at| now.since(at) > BLOCKED_SPAN)
+                && !BrokenVariant::MovesForBlockedDials.is_active()
         })
     }
 
@@ -327,7 +340,9 @@ impl Monitor {
                 .failing_since()
                 .map_or(delay, |since| now.since(since))
                 .min(awake);
-            peer.link.record(now, failing);
+            let is_dormant = peer.is_dormant(now, node.peers.work_blocked_at(*id));
+            peer.link
+                .record(now, if is_dormant { Duration::ZERO } else { failing });
             let explained = allowance(is_catching_up || peer.is_catching_up(now))
                 + peer.round_trip.unwrap_or_default() * ROUND_TRIPS;
             // The followers of a node that is cut off may have left it for another leader.
@@ -343,6 +358,7 @@ impl Monitor {
                 failure: peer
                     .failure()
                     .filter(|_| failing >= sample.session + FAILURE_BEYOND_SESSION),
+                is_dormant,
                 link: peer.link.summary(now, patience),
                 commits: peer.commits.summary(now, patience),
             };

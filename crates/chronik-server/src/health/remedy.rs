@@ -11,6 +11,7 @@ use chronik_raft::RaftNode;
 use chronik_replication::health::Assessment;
 use chronik_types::{AsideCause, ChronikVersion, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
+use futures_util::future::join_all;
 
 use crate::broker::Broker;
 use crate::metadata::successor::Successors;
@@ -61,13 +62,12 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         if !raft.leadership().borrow().is_local || published == state || is_handing_over {
             continue;
         }
-        published = state;
-        for (broker, status) in statuses(&image, &assessment) {
-            if !raft.leadership().borrow().is_local || !submit(node, broker, status).await {
-                published = None;
-                break;
-            }
-        }
+        // Submitted together, they take one entry of the log, which matters beside a slow disk.
+        let submissions = statuses(&image, &assessment)
+            .into_iter()
+            .map(|(broker, status)| submit(node, broker, status));
+        let is_applied = !join_all(submissions).await.contains(&false);
+        published = state.filter(|_| is_applied);
         for broker in assessment.restored.difference(&restored) {
             tracing::warn!(event = "stepping_aside_undone", node = %broker, "a stall has moved with a broker's leaderships, so it comes from the load; the broker gets them back, and stays");
         }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! report: version u8, option broker epoch u64, metadata end u64, throughput u64, is catching up bool, own waits,
-//!         list of (peer i32, link failure u8, waits for the link, waits for commits),
+//!         list of (peer i32, link failure u8, waits for the link, waits for commits, from version 1: is dormant bool),
 //!         from version 1: disk fault u8, bytes per second to clients u64,
 //!         length u32, padding
 //! waits:  recent window, window of a minute
@@ -58,6 +58,9 @@ impl Report {
                 w.u8(waits.failure.map_or(0, |failure| failure as u8));
                 write_waits(w, waits.link);
                 write_waits(w, waits.commits);
+                if version != Version::First {
+                    w.bool(waits.is_dormant);
+                }
             });
             if version != Version::First {
                 DiskFault::write(self.health.disk_fault, w);
@@ -83,6 +86,7 @@ impl Report {
                     failure: LinkFailure::read(r)?,
                     link: read_waits(r)?,
                     commits: read_waits(r)?,
+                    is_dormant: version != Version::First && r.bool()?,
                 },
             ))
         };
@@ -155,6 +159,7 @@ mod tests {
         };
         let peer = PeerWaits {
             failure: Some(LinkFailure::LargePackets),
+            is_dormant: false,
             link: waits(3),
             commits: waits(5),
         };
@@ -178,10 +183,15 @@ mod tests {
         check(&report, Version::First, &stored.concat());
         report.health.disk_fault = Some(DiskFault::SlowReads);
         report.health.client_bytes_per_second = 10;
+        report
+            .health
+            .peers
+            .values_mut()
+            .for_each(|peer| peer.is_dormant = true);
         let newer = [
             b"\x01",
             &stored[..4].concat()[1..],
-            b"\x02\0\0\0\0\0\0\0\x0a",
+            b"\x01\x02\0\0\0\0\0\0\0\x0a",
             stored[4],
         ];
         check(&report, Version::WithDiskAndClients, &newer.concat());

@@ -1,9 +1,10 @@
 //! The listener for other nodes. No request is read before the handshake, and `admission` limits the
 //! connections that have proven no cluster secret.
 //!
-//! Messages of the metadata log are served in order. Control and transaction requests are served
-//! concurrently, at most [`IN_FLIGHT`] per connection, so that a slow one delays no other; they are
-//! cancelled when the connection ends. Replica fetches have their own loop (`follower_session`).
+//! Entries and snapshots of the metadata log are served in order. Its heartbeats and votes, and control and
+//! transaction requests, are served concurrently, at most [`IN_FLIGHT`] per connection, so that one that
+//! waits for the disk delays no other; they are cancelled when the connection ends.
+//! Replica fetches have their own loop (`follower_session`).
 //! Absent: a memory budget; a caller knows the cluster secret or is on this machine.
 
 mod admission;
@@ -265,12 +266,18 @@ async fn read(
         let request = context.read_request(&accepted, &mut reader).await?;
         let correlation = request.correlation;
         let refusal = context.refuse(&accepted, &request);
-        if refusal.is_none() && channel.is_concurrent() {
+        if refusal.is_none() && (channel.is_concurrent() || channel == Channel::Heartbeat) {
             let permit = Arc::clone(&permits).acquire_owned().await;
             let (context, responses) = (context.clone(), responses.clone());
             task::spawn_isolated(
                 async move {
-                    let handler = control(&context, peer, request);
+                    let handler = async {
+                        if channel == Channel::Heartbeat {
+                            metadata(&context, request).await
+                        } else {
+                            control(&context, peer, request).await
+                        }
+                    };
                     let Some(result) = while_connected(&responses, handler).await else {
                         return;
                     };

@@ -52,7 +52,23 @@ impl Successors {
     }
 
     /// The best voter that is healthier than this controller. One in maintenance would hand the role back.
+    ///
+    /// `None` while the others are no majority, because the successor would wait for this node just the same. That does
+    /// not hold if others run that only this node does not reach.
     pub(crate) fn healthier(&self) -> Option<Member> {
+        let mut voters = self.raft.metrics().members;
+        voters.retain(|member| member.voter);
+        let others = voters
+            .iter()
+            .filter(|voter| voter.member != self.raft.member() && responds(voter));
+        let has_failed_link = self
+            .assessment
+            .borrow()
+            .partly_reachable
+            .contains(&self.raft.member().node_id);
+        if others.count() * 2 <= voters.len() && !has_failed_link {
+            return None;
+        }
         let image = Arc::clone(&self.raft.image().borrow());
         let best = self.best(|voter| !image.node_intent(voter.member.node_id).maintenance)?;
         let assessment = self.assessment.borrow();
@@ -60,6 +76,12 @@ impl Successors {
             handicap(&assessment, best.node_id) < handicap(&assessment, self.raft.member().node_id);
         is_healthier.then_some(best)
     }
+}
+
+fn responds(voter: &MemberProgress) -> bool {
+    voter
+        .heard_ago
+        .is_some_and(|ago| ago < LEADER_CONTACT_TIMEOUT)
 }
 
 fn handicap(assessment: &Assessment, node: NodeId) -> Handicap {
@@ -99,9 +121,7 @@ fn choose(
     };
     let candidates = voters().filter(|voter| {
         voter.member != me
-            && voter
-                .heard_ago
-                .is_some_and(|ago| ago < LEADER_CONTACT_TIMEOUT)
+            && responds(voter)
             && image
                 .broker(voter.member.node_id)
                 .is_none_or(|broker| !broker.shutting_down)

@@ -111,7 +111,7 @@ pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Chann
             }
             Err(ConnectError { text: why, .. }) => {
                 tracing::debug!(event = "peer_unreachable", %node, address, class = ?channel, why, "cannot connect to a node");
-                caller.contacts.note_failed_connect(node);
+                caller.contacts.note_failed_connect(node, channel);
                 inbox.close();
                 while let Some(message) = inbox.recv().await {
                     let _ = message

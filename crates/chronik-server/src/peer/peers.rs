@@ -156,6 +156,11 @@ impl Peers {
         self.caller.contacts.take_failed_connect(node)
     }
 
+    /// When a connection attempt to a node has last failed that writes or the metadata log needed.
+    pub(crate) fn work_blocked_at(&self, node: NodeId) -> Option<chronik_types::Instant> {
+        self.caller.contacts.work_blocked_at(node)
+    }
+
     /// The nodes that disconnected so recently that their partitions may have no new leader yet.
     pub(crate) fn just_gone(&self) -> BTreeSet<NodeId> {
         self.caller.contacts.just_gone()

@@ -11,6 +11,8 @@ use chronik_io::Clock;
 use chronik_io::sync::Mutex;
 use chronik_types::{CollectBTree, Instant, NodeId};
 
+use super::Channel;
+
 /// An election takes less, where there can be one.
 const LATELY: Duration = Duration::from_secs(2);
 
@@ -23,6 +25,8 @@ pub(super) struct Reachability {
     refusals: Mutex<BTreeMap<String, String>>,
     /// The nodes to which a connection attempt has failed since their last probe.
     failed_connects: Mutex<BTreeSet<NodeId>>,
+    /// When an attempt that writes or the metadata log wait for has last failed.
+    blocked_work: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl fmt::Debug for Reachability {
@@ -38,6 +42,7 @@ impl Reachability {
             gone: Mutex::default(),
             refusals: Mutex::default(),
             failed_connects: Mutex::default(),
+            blocked_work: Mutex::default(),
         }
     }
 
@@ -54,8 +59,16 @@ impl Reachability {
         refusals.remove(address);
     }
 
-    pub(super) fn note_failed_connect(&self, node: NodeId) {
+    pub(super) fn note_failed_connect(&self, node: NodeId, channel: Channel) {
         self.failed_connects.lock().insert(node);
+        // These two mostly serve the status.
+        if !matches!(channel, Channel::Control | Channel::Console) {
+            self.blocked_work.lock().insert(node, self.clock.now());
+        }
+    }
+
+    pub(super) fn work_blocked_at(&self, node: NodeId) -> Option<Instant> {
+        self.blocked_work.lock().get(&node).copied()
     }
 
     pub(super) fn take_failed_connect(&self, node: NodeId) -> bool {

@@ -14,7 +14,7 @@ use chronik_sim::variants::{self, CASES, Case};
 use chronik_sim::{Report, Scenario, parallel};
 use tracing::Level;
 
-const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration | flipped-bits | damage | matrix | mistakes | all-mistakes | lost-tail | liveness | flapping | intermittent-loss] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
+const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration | flipped-bits | damage | matrix | mistakes | all-mistakes | lost-tail | liveness | comparison | flapping | intermittent-loss] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
        sim variants [NAME...]
        sim probe NAME SEED
   node          one node only
@@ -32,6 +32,7 @@ const USAGE: &str = "usage: sim [node | cluster | transactions | absences | grou
   all-mistakes  all cells of that one
   lost-tail     a disk that loses its last writes in a power cut of all nodes only
   liveness      three or five nodes, of which a minority has faults that never end, only
+  comparison    the same faults with stepping aside on and off only
   flapping      an hour in which the fault of one node comes and goes; runs only when named
   intermittent-loss  a link to the controller that loses packets at intervals; runs only when named
   variants      search for the named broken variants, or all; fail if one is not found
@@ -152,6 +153,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             Scenario::LostTail,
             Scenario::Mistakes,
             Scenario::Liveness,
+            Scenario::Comparison,
         ],
         seeds: 1..=20,
         time: None,
@@ -186,6 +188,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             "lost-tail" => asked.scenarios = vec![Scenario::LostTail],
             "liveness" => asked.scenarios = vec![Scenario::Liveness],
             "flapping" => asked.scenarios = vec![Scenario::Flapping],
+            "comparison" => asked.scenarios = vec![Scenario::Comparison],
             "intermittent-loss" => asked.scenarios = vec![Scenario::IntermittentLoss],
             "--seed" => {
                 let seed = number(&value()?)?;

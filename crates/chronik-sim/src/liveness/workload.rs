@@ -18,11 +18,13 @@ use tokio::time::sleep;
 
 use crate::recorder::Recorder;
 
-const TOPIC: &str = "live";
+pub(super) const TOPIC: &str = "live";
 const TRANSACTIONS_TOPIC: &str = "atomic";
 const PAUSE: Duration = Duration::from_millis(450);
 /// Larger than a packet.
 const RECORD_BYTES: usize = 16_000;
+/// For each record of a replay, which makes it about 2 MB/s.
+const REPLAY_PAUSE: Duration = Duration::from_millis(4);
 
 type Failed = Box<dyn Error>;
 
@@ -33,6 +35,19 @@ pub(super) enum Job {
     Group,
     Transaction,
     Admin,
+    /// Reads the first partition again and again.
+    Replay,
+}
+
+/// Which clients run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Load {
+    AllJobs,
+    /// A writer for each partition of a topic with so many replicas.
+    Writers {
+        replicas: usize,
+        has_replay: bool,
+    },
 }
 
 /// What the clients have seen.
@@ -53,6 +68,7 @@ pub(super) struct Workload {
     pub(super) addresses: Vec<String>,
     pub(super) recorder: Recorder,
     pub(super) observed: Rc<RefCell<Observed>>,
+    pub(super) load: Load,
 }
 
 fn now() -> Duration {
@@ -73,6 +89,13 @@ impl Workload {
     }
 
     pub(super) fn jobs(&self) -> Vec<Job> {
+        if let Load::Writers { has_replay, .. } = self.load {
+            return self
+                .partitions()
+                .map(Job::Write)
+                .chain(has_replay.then_some(Job::Replay))
+                .collect();
+        }
         let of_partitions = self
             .partitions()
             .flat_map(|partition| [Job::Write(partition), Job::Read(partition)]);
@@ -87,12 +110,18 @@ impl Workload {
         let client = Client::connect(&self.addresses)
             .await
             .expect("the cluster has no fault yet");
-        for name in [TOPIC, TRANSACTIONS_TOPIC] {
+        let (topics, replicas): (&[_], _) = match self.load {
+            Load::AllJobs => (&[TOPIC, TRANSACTIONS_TOPIC], count),
+            Load::Writers { replicas, .. } => (&[TOPIC], replicas),
+        };
+        for &name in topics {
             let topic = NewTopic {
                 name: name.to_owned(),
                 partitions: count.try_into().ok(),
-                replication_factor: count.try_into().ok(),
-                configs: Vec::new(),
+                replication_factor: replicas.try_into().ok(),
+                configs: Vec::from_iter(
+                    (replicas == 2).then(|| ("min.insync.replicas".to_owned(), "1".to_owned())),
+                ),
             };
             client
                 .create_topic(&topic)
@@ -137,6 +166,7 @@ impl Workload {
         match job {
             Job::Write(partition) => self.write(client, partition).await,
             Job::Read(partition) => self.read(client, partition).await,
+            Job::Replay => self.replay(client).await,
             Job::Group => self.commit_as_member(client).await,
             Job::Transaction => self.commit_transactions(client).await,
             Job::Admin => loop {
@@ -213,6 +243,25 @@ impl Workload {
                 .map_or(0, u64::from_be_bytes);
             self.compare(partition, record.offset, number);
             self.succeed(job);
+        }
+    }
+
+    async fn replay(&self, client: &Client) -> Result<(), Failed> {
+        let ranges = [PartitionRange {
+            topic: TOPIC.to_owned(),
+            partition: PartitionId::new(0),
+            start: Start::Offset(Offset::ZERO),
+            stop: Stop::HighWatermark,
+        }];
+        loop {
+            let mut fetcher =
+                Fetcher::open(client.clone(), &ranges, FetcherOptions::default()).await?;
+            let mut records = 0;
+            while fetcher.next().await?.is_some() {
+                records += 1;
+            }
+            self.succeed(Job::Replay);
+            sleep(REPLAY_PAUSE * records).await;
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_sim::liveness::{self, KNOWN_OUTAGES};
+use chronik_sim::liveness::{self, KNOWN_OUTAGES, comparison};
 use chronik_sim::steered::{self, with_defaults};
 use chronik_types::NodeId;
 use tracing::Level;
@@ -19,6 +19,13 @@ fn a_healthy_majority_makes_progress_whatever_ails_the_others() {
         for seed in 1..=4 {
             assert_clean("flapping", seed, &liveness::flapping(seed, Level::INFO));
         }
+    }
+}
+
+#[test]
+fn stepping_aside_is_never_worse_than_doing_nothing() {
+    for seed in seeds(comparison::KNOWN_CASES as usize, 1..=200) {
+        assert_clean("comparison", seed, &comparison::run(seed, Level::INFO));
     }
 }
 

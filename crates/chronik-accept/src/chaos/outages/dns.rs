@@ -18,9 +18,8 @@ pub(super) struct NameServers([Arc<AtomicBool>; 2]);
 impl NameServers {
     pub(super) fn start(network: &Network) -> Result<Self, Failure> {
         let servers = Self(Default::default());
-        let hosts =
-            [1, 2, 3].map(|id| network.host(id).parse().expect("a host is an IPv4 address"));
-        for id in 1..=3 {
+        let host = |id| network.host(id).parse().expect("a host is an IPv4 address");
+        for id in network.ids() {
             for (address, is_silent) in ["127.0.0.1:53", "127.0.0.2:53"].into_iter().zip(&servers.0)
             {
                 let socket = network
@@ -30,6 +29,7 @@ impl NameServers {
                     .set_read_timeout(Some(Duration::from_secs(1)))
                     .map_err(Failure::io(address))?;
                 let is_silent = Arc::downgrade(is_silent);
+                let hosts: Vec<_> = network.ids().map(host).collect();
                 std::thread::spawn(move || serve(&socket, &hosts, &is_silent));
             }
         }

@@ -27,6 +27,15 @@ enum Step {
     Read,
 }
 
+/// The writes of one library to one partition.
+#[derive(Default)]
+pub(super) struct Writes {
+    pub(super) slowest: Duration,
+    /// The longest time in which records waited and none was acknowledged.
+    pub(super) longest_outage: Duration,
+    acknowledged_at: Option<Instant>,
+}
+
 pub(super) struct Traffic {
     programs: Vec<Program>,
     events: Receiver<(Library, Instant, String)>,
@@ -37,6 +46,8 @@ pub(super) struct Traffic {
     pending: BTreeMap<(Library, Step, u64), Instant>,
     /// When each library last finished a record that was held up.
     pub(super) held_up_until: BTreeMap<Library, Instant>,
+    /// By library and partition.
+    pub(super) writes: BTreeMap<(Library, u64), Writes>,
 }
 
 impl Traffic {
@@ -69,7 +80,19 @@ impl Traffic {
             rng: SmallRng::seed_from_u64(1),
             pending: BTreeMap::new(),
             held_up_until: BTreeMap::new(),
+            writes: BTreeMap::new(),
         })
+    }
+
+    /// Runs until every library has connected and joined its group, and forgets those delays.
+    pub(super) fn warm_up(&mut self, limit: Duration) -> Result<(), Failure> {
+        for _ in 0..2 {
+            self.run_for(Duration::from_secs(1))?;
+            self.drain(limit)?;
+        }
+        self.held_up_until.clear();
+        self.writes.clear();
+        Ok(())
     }
 
     /// How many records were sent.
@@ -134,12 +157,21 @@ impl Traffic {
                 _ => (Step::Read, None),
             };
             let id = id.ok_or_else(|| Failure::new(format!("{library}: {line:.300}")))?;
-            if self
-                .pending
-                .remove(&(library, step, id))
-                .is_some_and(|sent| at > sent + PROMPT)
-            {
+            let Some(sent) = self.pending.remove(&(library, step, id)) else {
+                continue;
+            };
+            if at > sent + PROMPT {
                 self.held_up_until.insert(library, at);
+            }
+            if step == Step::Write {
+                let partition = id / Library::ALL.len() as u64 % self.partitions;
+                let writes = self.writes.entry((library, partition)).or_default();
+                let waiting_since = writes
+                    .acknowledged_at
+                    .replace(at)
+                    .map_or(sent, |last| last.max(sent));
+                writes.slowest = writes.slowest.max(at - sent);
+                writes.longest_outage = writes.longest_outage.max(at - waiting_since);
             }
         }
         Ok(())

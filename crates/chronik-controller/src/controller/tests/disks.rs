@@ -208,7 +208,7 @@ fn a_broker_leaves_only_the_isrs_that_it_holds_up_and_a_second_copy_only_if_it_c
     let mut step_aside = |holdup| {
         world
             .controller
-            .set_holdups([(node(4), [(node(3), holdup)].into())].into());
+            .set_holdups([(node(4), [(node(3), holdup), (node(4), holdup)].into())].into());
         world.status(4, ASIDE);
         ["other", "led", "held_up", "pair"].map(|topic| world.leader_and_isr(topic))
     };
@@ -221,4 +221,17 @@ fn a_broker_leaves_only_the_isrs_that_it_holds_up_and_a_second_copy_only_if_it_c
     assert_eq!(step_aside(Holdup::Slow), expected);
     expected[3].1 = vec![3];
     assert_eq!(step_aside(Holdup::Stopped), expected);
+}
+
+#[test]
+fn a_broker_that_is_slow_only_as_a_follower_leads_the_partitions_that_need_it() {
+    let mut world = World::of_nodes(3);
+    world.manual("pair", &[1, 2]);
+    world.manual("three", &[1, 2, 3]);
+    world
+        .controller
+        .set_holdups([(node(1), [(node(2), Holdup::Slow)].into())].into());
+    world.status(1, WantedStatus::Aside(Some(AsideCause::SlowReplication)));
+    assert_eq!(world.leader_and_isr("pair"), (Some(1), vec![1, 2]));
+    assert_eq!(world.leader_and_isr("three"), (Some(2), vec![2, 3]));
 }

@@ -1,0 +1,348 @@
+//! Load that fills a link, and faults of several nodes: the cases in which stepping aside could do harm (I23).
+//!
+//! No partition may acknowledge nothing for longer than a handover, beyond the time without a majority.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::time::Duration;
+
+use chronik_testkit::process::supervised;
+
+use super::traffic::{TOPIC, Traffic};
+use super::{INTERNAL_PORT, PATIENCE, Site, require};
+use crate::Failure;
+use crate::chaos::client::Library;
+use crate::chaos::processes::Program;
+
+const HANDOVER: Duration = Duration::from_secs(15);
+/// Long enough for a write that is not back after a handover to show.
+const OBSERVATION: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Combined {
+    Replay,
+    AllLinks,
+    UnrelatedLink,
+    DiskAndPort { is_disk_first: bool },
+    Zone,
+    DeathBesideSlowDisk,
+}
+
+impl Combined {
+    pub(super) const fn nodes(self) -> usize {
+        match self {
+            Self::UnrelatedLink | Self::Zone => 5,
+            Self::Replay
+            | Self::AllLinks
+            | Self::DiskAndPort { .. }
+            | Self::DeathBesideSlowDisk => 3,
+        }
+    }
+
+    pub(super) fn run(self, site: &mut Site<'_>) -> Result<String, Failure> {
+        let controller = site.controller()?;
+        let mut nodes: Vec<_> = site.network().ids().collect();
+        nodes.sort_by_key(|node| *node != controller);
+        match self {
+            Self::Replay => replay(site, &nodes),
+            Self::AllLinks => all_links(site, &nodes),
+            Self::UnrelatedLink => unrelated_link(site, &nodes),
+            Self::DiskAndPort { is_disk_first } => disk_and_port(site, &nodes, is_disk_first),
+            Self::Zone => zone(site, &nodes),
+            Self::DeathBesideSlowDisk => death_beside_slow_disk(site, &nodes),
+        }
+    }
+}
+
+/// Creates a topic with these replicas for each partition. The first of each leads.
+fn create(site: &Site<'_>, topic: &str, partitions: &[&[usize]]) -> Result<(), Failure> {
+    site.command(
+        1,
+        &format!("topic create {topic} --partitions {}", partitions.len()),
+    )?;
+    for (partition, replicas) in partitions.iter().enumerate() {
+        let replicas = Vec::from_iter(replicas.iter().map(ToString::to_string)).join(",");
+        site.command(
+            1,
+            &format!(
+                "cluster reassign {topic} --partition {partition} --replicas {replicas} --wait"
+            ),
+        )?;
+    }
+    site.command(1, "cluster elect-leaders").map(drop)
+}
+
+fn start_traffic(site: &Site<'_>, node: usize, partitions: u64) -> Result<Traffic, Failure> {
+    let mut traffic = Traffic::start(
+        site.options,
+        site.cluster.addresses.kafka_of(node),
+        partitions,
+    )?;
+    traffic.warm_up(PATIENCE)?;
+    Ok(traffic)
+}
+
+fn start(site: &Site<'_>, program: &str, args: &[&str]) -> Result<Program, Failure> {
+    Program::start(
+        program.to_owned(),
+        supervised(program).args(args),
+        site.options,
+        drop,
+    )
+}
+
+/// Returns what a shell command prints.
+fn shell(script: &str) -> Result<String, Failure> {
+    let output = supervised("sh")
+        .args(["-c", script])
+        .output()
+        .map_err(Failure::io(script))?;
+    require(
+        output.status.success(),
+        format!("{script}: {}", String::from_utf8_lossy(&output.stderr)),
+    )?;
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// Every sync of the node takes half a second longer while the program runs.
+fn slow_down_disk(site: &Site<'_>, node: usize) -> Result<Program, Failure> {
+    let process = format!("-p{}", site.cluster.node(node)?.pid());
+    start(
+        site,
+        "strace",
+        &[
+            "-fq",
+            "-o/dev/null",
+            "-efdatasync",
+            "-einject=fdatasync:delay_enter=500ms",
+            &process,
+        ],
+    )
+}
+
+fn cut(site: &Site<'_>, one_side: &[usize], other_side: &[usize]) -> Result<(), Failure> {
+    for one in one_side {
+        for other in other_side.iter().filter(|other| *other != one) {
+            site.network().filter(*one, *other, "drop")?;
+            site.network().filter(*other, *one, "drop")?;
+        }
+    }
+    Ok(())
+}
+
+fn count_events(site: &Site<'_>, event: &str) -> usize {
+    let name = format!("event=\"{event}\"");
+    let logs = site
+        .cluster
+        .logs
+        .iter()
+        .map(|(_, log)| log.lock().expect("the log's reader does not panic"));
+    logs.map(|lines| lines.iter().filter(|line| line.contains(&name)).count())
+        .sum()
+}
+
+/// Waits for all records, and checks each library's longest outage.
+fn check_writes(traffic: &mut Traffic, limit: Duration) -> Result<String, Failure> {
+    traffic.drain(HANDOVER * 2)?;
+    let mut longest = BTreeMap::<Library, Duration>::new();
+    for ((library, _), writes) in &traffic.writes {
+        let known = longest.entry(*library).or_default();
+        *known = writes.longest_outage.max(*known);
+    }
+    let times = longest
+        .iter()
+        .map(|(library, time)| format!("{library} {time:.1?}"));
+    let summary = format!(
+        "writes were back after [{}]",
+        Vec::from_iter(times).join(", ")
+    );
+    require(longest.values().all(|time| *time <= limit), summary.clone())?;
+    Ok(summary)
+}
+
+/// The same replay runs with stepping aside off, and then on.
+fn replay(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
+    let [first, second, busy] = [nodes[0], nodes[1], nodes[2]];
+    create(
+        site,
+        TOPIC,
+        &[
+            &[first, second, busy],
+            &[second, busy, first],
+            &[busy, first, second],
+        ],
+    )?;
+    create(site, "old", &[&[busy, first, second]])?;
+    let address = site.cluster.addresses.kafka_of(first);
+    shell(&format!(
+        "head -c 60M /dev/urandom | base64 -w 20000 | kcat -b {address} -P -t old"
+    ))?;
+    let mut traffic = start_traffic(site, first, 3)?;
+    for node in nodes {
+        site.network().throttle_outbound(*node, "40mbit")?;
+    }
+    let reader = [
+        "-b",
+        address,
+        "-Cq",
+        "-t",
+        "old",
+        "-o",
+        "beginning",
+        "-f",
+        "%o\n",
+        "-X",
+        "client.id=replay",
+    ];
+    let mut problems = String::new();
+    let mut slowest_of_others = [Duration::ZERO; 2];
+    for (index, (is_enabled, seconds)) in [(false, 40), (true, 75)].into_iter().enumerate() {
+        site.command(
+            first,
+            &format!("config set --cluster chronik.step.aside.enable={is_enabled}"),
+        )?;
+        let readers = (0..12)
+            .map(|_| start(site, "kcat", &reader))
+            .collect::<Result<Vec<_>, _>>()?;
+        // 600 kB/s, which is more than replication gets of the full link.
+        let mut writer = start(site, "kcat", &["-b", address, "-P", "-t", "old"])?;
+        let mut input = writer.child.stdin.take().expect("it is piped");
+        for _ in 0..seconds * 10 {
+            writeln!(input, "{}", "x".repeat(60_000)).map_err(Failure::io("kcat"))?;
+            traffic.run_for(Duration::from_millis(100))?;
+        }
+        problems = site.status(first)?["problems"].to_string();
+        drop((readers, writer));
+        traffic.drain(PATIENCE)?;
+        let writes = std::mem::take(&mut traffic.writes);
+        let of_others = writes.iter().filter(|((_, partition), _)| *partition < 2);
+        slowest_of_others[index] = of_others
+            .map(|(_, writes)| writes.slowest)
+            .max()
+            .unwrap_or_default();
+    }
+    let moves =
+        count_events(site, "broker_stepped_aside") + count_events(site, "stepping_aside_undone");
+    let [off, on] = slowest_of_others;
+    let summary = format!(
+        "{moves} moves; the other leaders' slowest write took {on:.1?}, and {off:.1?} with the setting off"
+    );
+    require(
+        moves <= 2 && on <= off * 2 + Duration::from_secs(1),
+        summary.clone(),
+    )?;
+    require(
+        problems.contains("(full)") && problems.contains("client replay"),
+        format!("the status is wrong: {problems}"),
+    )?;
+    Ok(summary)
+}
+
+fn all_links(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
+    const OUTAGE: Duration = Duration::from_secs(12);
+    site.command(1, &format!("topic create {TOPIC} --partitions 36"))?;
+    let mut traffic = start_traffic(site, nodes[1], 36)?;
+    cut(site, nodes, nodes)?;
+    traffic.run_for(OUTAGE)?;
+    site.network().repair()?;
+    traffic.run_for(OBSERVATION)?;
+    check_writes(&mut traffic, OUTAGE + HANDOVER)
+}
+
+fn unrelated_link(site: &mut Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
+    create(site, TOPIC, &[&[nodes[0], nodes[1]], &[nodes[0], nodes[2]]])?;
+    site.command(
+        1,
+        &format!("config set --topic {TOPIC} min.insync.replicas=1"),
+    )?;
+    let mut traffic = start_traffic(site, nodes[3], 2)?;
+    cut(site, &[nodes[1]], &[nodes[2]])?;
+    traffic.run_for(HANDOVER)?;
+    require(
+        count_events(site, "broker_stepped_aside") > 0,
+        "no node has stepped aside".to_owned(),
+    )?;
+    site.cluster.take(nodes[0])?.kill()?;
+    traffic.run_for(OBSERVATION)?;
+    check_writes(&mut traffic, HANDOVER)
+}
+
+fn disk_and_port(site: &Site<'_>, nodes: &[usize], is_disk_first: bool) -> Result<String, Failure> {
+    site.command(1, &format!("topic create {TOPIC} --partitions 6"))?;
+    let mut traffic = start_traffic(site, nodes[0], 6)?;
+    let mut _slow_disk = None;
+    for is_disk in [is_disk_first, !is_disk_first] {
+        if is_disk {
+            _slow_disk = Some(slow_down_disk(site, nodes[1])?);
+        } else {
+            for from in &nodes[..2] {
+                site.network().filter(
+                    *from,
+                    nodes[2],
+                    &format!("tcp dport {INTERNAL_PORT} drop"),
+                )?;
+            }
+        }
+        traffic.run_for(OBSERVATION)?;
+    }
+    check_writes(&mut traffic, HANDOVER)
+}
+
+/// The clients know only the node that is cut off with the controller, and it leads their partitions.
+fn zone(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
+    const LINES_PER_SECOND: u64 = 20;
+    const LINES: u64 = 22 * LINES_PER_SECOND;
+    for topic in [TOPIC, "unsafe"] {
+        create(site, topic, &[&nodes[1..4]])?;
+    }
+    let mut traffic = start_traffic(site, nodes[1], 1)?;
+    let address = site.cluster.addresses.kafka_of(nodes[1]);
+    // kcat reads its input in blocks of 1 KiB.
+    let lines = format!("for n in $(seq {LINES}); do printf '%01023d\\n' $n; sleep 0.05; done");
+    let mut producer = start(
+        site,
+        "sh",
+        &[
+            "-c",
+            &format!("{lines} | kcat -b {address} -P -t unsafe -X acks=1"),
+        ],
+    )?;
+    traffic.run_for(Duration::from_secs(2))?;
+    cut(site, &nodes[..2], &nodes[2..])?;
+    traffic.run_for(OBSERVATION)?;
+    let summary = check_writes(&mut traffic, HANDOVER)?;
+    let status = producer.child.wait().map_err(Failure::io("kcat"))?;
+    let address = site.cluster.addresses.kafka_of(nodes[2]);
+    let kept = shell(&format!(
+        "kcat -b {address} -Ceq -t unsafe | sort -u | wc -l"
+    ))?;
+    let lost = LINES - kept.parse().unwrap_or(0);
+    let summary = format!("{summary}; with acks=1, {lost} of {LINES} records were lost");
+    require(
+        status.success() && lost <= HANDOVER.as_secs() * LINES_PER_SECOND,
+        summary.clone(),
+    )?;
+    Ok(summary)
+}
+
+fn death_beside_slow_disk(site: &mut Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
+    site.command(1, &format!("topic create {TOPIC} --partitions 6"))?;
+    let mut traffic = start_traffic(site, nodes[2], 6)?;
+    let _slow_disk = slow_down_disk(site, nodes[1])?;
+    traffic.run_for(HANDOVER)?;
+    let term =
+        |site: &Site<'_>| Ok::<_, Failure>(site.status(nodes[2])?["metadata"]["epoch"].as_u64());
+    let before = term(site)?;
+    site.cluster.take(nodes[0])?.kill()?;
+    traffic.run_for(OBSERVATION)?;
+    let terms = term(site)?
+        .zip(before)
+        .map(|(after, before)| after - before);
+    let terms = terms.ok_or_else(|| Failure::new("there is no controller"))?;
+    let summary = format!(
+        "{}; {terms} Raft terms",
+        check_writes(&mut traffic, HANDOVER)?
+    );
+    require(terms <= 5, summary.clone())?;
+    Ok(summary)
+}

@@ -1,0 +1,223 @@
+//! Runs one schedule of faults twice, with `chronik.step.aside.enable` on and off. On is never worse (I23):
+//!
+//! | measure | allowance |
+//! |---|---|
+//! | each partition's longest time without an acknowledged write | the time of a handover |
+//! | the acknowledged writes | a tenth, for the handovers, and because lost packets differ between the runs |
+//! | the partitions that one more crash would take offline at the end | none |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use chronik_controller::{MetadataImage, PartitionRegistration};
+use chronik_types::{NodeId, PartitionId};
+use tracing::Level;
+
+use super::schedule::{self, Expectation, LENGTH, Layout, Schedule};
+use super::workload::{Job, TOPIC};
+use super::{BOUND, RAFT, Run, STEP};
+use crate::run::Report;
+use crate::steered::{self, Nodes};
+use crate::world::Stuck;
+
+/// The seeds up to this one are known cases.
+pub const KNOWN_CASES: u64 = schedule::KNOWN_CASES;
+/// The ISRs are compared over this last part of a run, because they change while a fault comes and goes.
+const ENDING: Duration = Duration::from_secs(15);
+
+/// What one run has shown.
+#[derive(Debug, Default)]
+struct Outcome {
+    partitions: BTreeMap<PartitionId, PartitionOutcome>,
+    /// The expectations of a known case that were not met.
+    unmet: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct PartitionOutcome {
+    longest_outage: Duration,
+    writes: usize,
+    /// For how much of the ending it had fewer than two replicas that could lead.
+    exposed: Duration,
+    /// Whether it took a write in the ending. Without a controller, the ISRs say nothing about that.
+    is_online: bool,
+}
+
+/// Runs one seed. The report is that of the run with the setting on, and its log ends with that of the other.
+#[must_use]
+pub fn run(seed: u64, level: Level) -> Report {
+    let (without, off) = run_once(seed, "false", level);
+    let (mut report, on) = run_once(seed, "true", level);
+    report.log.note(
+        report.elapsed,
+        format_args!("with the setting off:\n{}", without.log.text()),
+    );
+    report.violations.extend(
+        without
+            .violations
+            .iter()
+            .map(|violation| format!("with the setting off: {violation}")),
+    );
+    if report.violations.is_empty() {
+        let worse = compare(&on, &off).into_iter().chain(on.unmet);
+        report
+            .violations
+            .extend(worse.map(|text| format!("I23: {text}")));
+    }
+    report
+}
+
+fn compare(on: &Outcome, off: &Outcome) -> Vec<String> {
+    let mut worse = Vec::new();
+    for ((id, on), off) in on.partitions.iter().zip(off.partitions.values()) {
+        if on.longest_outage > off.longest_outage + BOUND
+            || (on.exposed >= ENDING && off.exposed.is_zero() && off.is_online)
+        {
+            worse.push(format!(
+                "{TOPIC}-{id} had {on:?}, and without stepping aside {off:?}"
+            ));
+        }
+    }
+    let [on, off] = [on, off].map(|run| {
+        run.partitions
+            .values()
+            .map(|partition| partition.writes)
+            .sum::<usize>()
+    });
+    if on < off - off / 10 {
+        worse.push(format!(
+            "{on} writes were acknowledged, and without stepping aside {off}"
+        ));
+    }
+    worse
+}
+
+fn run_once(seed: u64, is_enabled: &'static str, level: Level) -> (Report, Outcome) {
+    let layout = Layout::of(seed);
+    let mut outcome = Outcome::default();
+    let report = steered::run_long(steered::with_defaults(seed), layout.nodes, level, |nodes| {
+        nodes.set("chronik.step.aside.enable", is_enabled);
+        // With the small files of other scenarios, a slow disk would mostly wait for checkpoints.
+        nodes.set("chronik.journal.file.bytes", "16777216");
+        nodes.set("chronik.checkpoint.max.bytes", "16777216");
+        outcome = measure(nodes, seed, layout)?;
+        nodes.note(&format!("{outcome:?}"));
+        Ok(())
+    });
+    (report, outcome)
+}
+
+fn partitions(
+    image: &MetadataImage,
+) -> impl Iterator<Item = (PartitionId, &PartitionRegistration)> {
+    image
+        .topic(TOPIC)
+        .into_iter()
+        .flat_map(|topic| topic.partitions())
+}
+
+fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outcome, Stuck> {
+    let mut run = Run::start(nodes, "300")?;
+    run.may_fence_majority = true;
+    let workload = run.start_workload(layout.load)?;
+    let controller = run.nodes.controller()?;
+    run.all.sort_by_key(|node| *node != controller);
+    let replicas: Vec<_> = partitions(&run.image())
+        .map(|(_, state)| state.replicas.clone())
+        .collect();
+    let mut schedule = Schedule::of(seed, &run.all, &replicas);
+    run.nodes.note(&format!("{schedule:?} on {replicas:?}"));
+
+    let began = run.nodes.elapsed();
+    let epochs = run.epochs();
+    let noted = run.nodes.world.recorder.noted();
+    let mut outcome = Outcome::default();
+    let mut killed = None;
+    while run.nodes.elapsed() < began + LENGTH {
+        let time = run.nodes.elapsed() - began;
+        if let Some((_, node)) = schedule.kill.take_if(|(at, _)| *at <= time) {
+            run.nodes.kill(node);
+            killed = Some(node);
+        }
+        let image = run.image();
+        let leader = partitions(&image)
+            .next()
+            .and_then(|(_, state)| state.leader);
+        run.suffer(&schedule.at(time, leader, &run.all), STEP)?;
+        for (id, state) in partitions(&image).filter(|_| time + ENDING + STEP >= LENGTH) {
+            let eligible = state
+                .isr
+                .iter()
+                .chain(&state.elr)
+                .filter(|node| image.is_active(**node) && killed != Some(**node));
+            if eligible.count() < 2 {
+                outcome.partitions.entry(id).or_default().exposed += STEP;
+            }
+        }
+    }
+    let observed = workload.observed.borrow();
+    for (job, successes) in &observed.successes {
+        let Job::Write(id) = job else { continue };
+        let later = successes.iter().copied().filter(|at| *at > began);
+        let times: Vec<_> = [began]
+            .into_iter()
+            .chain(later)
+            .chain([run.nodes.elapsed()])
+            .collect();
+        let partition = outcome.partitions.entry(*id).or_default();
+        partition.writes = times.len() - 2;
+        partition.is_online = successes
+            .last()
+            .is_some_and(|at| *at + ENDING > began + LENGTH);
+        partition.longest_outage = times
+            .windows(2)
+            .map(|pair| pair[1] - pair[0])
+            .max()
+            .unwrap_or_default();
+    }
+
+    let image = run.image();
+    let raised = |name: &str| {
+        run.epochs()
+            .get(name)
+            .zip(epochs.get(name))
+            .map(|(after, before)| after - before)
+    };
+    let is_met = |expectation: &Expectation| match *expectation {
+        Expectation::MovesAtMost(most) => {
+            raised(&format!("{TOPIC}-0")).is_some_and(|moves| moves <= most)
+        }
+        Expectation::TermsAtMost(most) => raised(RAFT).is_some_and(|terms| terms <= most),
+        Expectation::FullLink => observed
+            .problems
+            .iter()
+            .any(|problem| problem.contains("(full)")),
+        Expectation::WritesResume(outage) => outcome
+            .partitions
+            .values()
+            .all(|partition| partition.longest_outage <= outage + BOUND),
+        Expectation::CutOff(count) => {
+            run.nodes
+                .world
+                .recorder
+                .count_noted(noted, "event=\"cut_off\"")
+                == count
+        }
+        Expectation::KeepsIsrsWithout(node, other) => {
+            let unrelated = |state: &PartitionRegistration| {
+                let replicas = BTreeSet::<NodeId>::from_iter(state.replicas.iter().copied());
+                replicas.contains(&node) && !replicas.contains(&other)
+            };
+            partitions(&image).all(|(_, state)| !unrelated(state) || state.isr.contains(&node))
+        }
+        Expectation::NoneAsideAtTheEnd => image.brokers().all(|broker| !broker.has_fault()),
+    };
+    let unmet = schedule
+        .expectations
+        .iter()
+        .filter(|expectation| !is_met(expectation));
+    outcome.unmet = unmet
+        .map(|expectation| format!("{expectation:?} does not hold"))
+        .collect();
+    Ok(outcome)
+}

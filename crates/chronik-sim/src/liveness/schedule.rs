@@ -1,0 +1,245 @@
+//! The faults of a comparison, and when they begin and end. Both runs of a seed get the same.
+//!
+//! The first seeds are known cases, and the others are drawn.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use chronik_io::Rng;
+use chronik_io::net::faults::LinkFault;
+use chronik_types::NodeId;
+
+use super::ailments::{Ailment, Direction, Kind};
+use super::workload::Load;
+use crate::trouble::millis;
+
+/// The seeds of [`Schedule::known`].
+pub(super) const KNOWN_CASES: u64 = 13;
+/// How long a run lasts after the first fault has begun.
+pub(super) const LENGTH: Duration = Duration::from_secs(70);
+
+/// A fault that the leader of the first partition has, as long as it leads.
+const FULL_LINK: Kind = Kind::Links(LinkFault::Slow(7_000), Direction::Outbound);
+const CUT: Kind = Kind::Links(LinkFault::Cut, Direction::Both);
+const PORT_CLOSED: Kind = Kind::Links(LinkFault::PortClosed, Direction::Inbound);
+
+/// What a known case must show with the setting on, beyond being no worse than without.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Expectation {
+    /// The first partition changes its leader at most so often.
+    MovesAtMost(i64),
+    /// The status reports a full link.
+    FullLink,
+    /// No write waits for longer than a handover may take, beyond this time that no remedy can save.
+    WritesResume(Duration),
+    TermsAtMost(i64),
+    /// So many nodes notice that they are cut off.
+    CutOff(usize),
+    /// This node is in every ISR that does not have the other.
+    KeepsIsrsWithout(NodeId, NodeId),
+    NoneAsideAtTheEnd,
+}
+
+/// What is known before the cluster starts.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Layout {
+    pub(super) nodes: usize,
+    pub(super) load: Load,
+}
+
+impl Layout {
+    pub(super) fn of(seed: u64) -> Self {
+        let (nodes, replicas) = match seed {
+            5 | 10 | 13 => (5, 2),
+            8 => (5, 5),
+            12 => (5, 3),
+            ..=KNOWN_CASES => (3, 3),
+            _ => [(5, 2), (3, 3), (3, 3), (5, 3), (3, 3), (3, 3)][(seed % 6) as usize],
+        };
+        let has_replay = seed == 1 || (seed > KNOWN_CASES && seed.is_multiple_of(10));
+        Self {
+            nodes,
+            load: Load::Writers {
+                replicas,
+                has_replay,
+            },
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Schedule {
+    faults: Vec<(Range<Duration>, Ailment)>,
+    /// It moves with the leadership of the first partition.
+    load: Option<Kind>,
+    pub(super) kill: Option<(Duration, NodeId)>,
+    pub(super) expectations: Vec<Expectation>,
+}
+
+fn ailment(node: NodeId, kind: Kind, peers: &[NodeId]) -> Ailment {
+    let peers = peers.iter().copied().filter(|peer| *peer != node).collect();
+    Ailment {
+        node,
+        kind,
+        peers,
+        rhythm: None,
+    }
+}
+
+const fn from_second(second: u64) -> Range<Duration> {
+    Duration::from_secs(second)..Duration::MAX
+}
+
+impl Schedule {
+    /// `all` begins with the controller. `replicas` has those of each partition.
+    pub(super) fn of(seed: u64, all: &[NodeId], replicas: &[Vec<NodeId>]) -> Self {
+        if seed <= KNOWN_CASES {
+            Self::known(seed, all, replicas)
+        } else {
+            Self::draw(seed, all)
+        }
+    }
+
+    fn known(seed: u64, all: &[NodeId], replicas: &[Vec<NodeId>]) -> Self {
+        use Expectation::{
+            CutOff, FullLink, KeepsIsrsWithout, MovesAtMost, NoneAsideAtTheEnd, TermsAtMost,
+            WritesResume,
+        };
+        let mut schedule = Self::default();
+        let mut add = |span, node, kind| schedule.faults.push((span, ailment(node, kind, all)));
+        let resume = WritesResume(Duration::ZERO);
+        schedule.expectations = match seed {
+            1..=3 => {
+                schedule.load = Some(if seed == 3 { Kind::SlowDisk } else { FULL_LINK });
+                let mut expectations = vec![
+                    MovesAtMost(if seed == 1 { 0 } else { 2 }),
+                    NoneAsideAtTheEnd,
+                ];
+                expectations.extend((seed != 3).then_some(FullLink));
+                expectations
+            }
+            4 => {
+                let outage = Duration::from_secs(12);
+                all.iter()
+                    .for_each(|node| add(Duration::ZERO..outage, *node, CUT));
+                vec![WritesResume(outage), NoneAsideAtTheEnd]
+            }
+            5 | 12 => {
+                let has_no_controller = |replicas: &&Vec<NodeId>| !replicas.contains(&all[0]);
+                let pair = replicas
+                    .iter()
+                    .find(has_no_controller)
+                    .unwrap_or(&replicas[0]);
+                let unrelated = *all[1..]
+                    .iter()
+                    .find(|node| !pair.contains(node))
+                    .unwrap_or(&all[0]);
+                // Only one end loses its connections, so that the other one steps aside.
+                let closed = ailment(pair[1], PORT_CLOSED, &[unrelated]);
+                schedule.faults.push((from_second(0), closed));
+                schedule.kill = (seed == 5).then_some((Duration::from_secs(25), pair[0]));
+                vec![resume, KeepsIsrsWithout(pair[1], unrelated)]
+            }
+            6 | 7 => {
+                let [disk, port] = if seed == 6 { [0, 20] } else { [20, 0] };
+                add(from_second(disk), all[1], Kind::SlowDisk);
+                add(from_second(port), all[2], PORT_CLOSED);
+                vec![resume]
+            }
+            8 => {
+                schedule.cut_zone(from_second(0), &all[..2], &all[2..]);
+                vec![resume, CutOff(2)]
+            }
+            9 => {
+                add(from_second(0), all[1], Kind::SlowDisk);
+                schedule.kill = Some((Duration::from_secs(20), all[0]));
+                // Every write then waits for the slow disk, whose syncs take up to two seconds.
+                vec![WritesResume(Duration::from_secs(2)), TermsAtMost(2)]
+            }
+            10 => {
+                add(from_second(0), replicas[0][1], Kind::SlowDisk);
+                vec![resume]
+            }
+            13 => {
+                let kind = Kind::Links(LinkFault::NewConnectionsDropped, Direction::Both);
+                add(from_second(0), all[0], kind);
+                vec![resume]
+            }
+            _ => {
+                let slow = Kind::Links(LinkFault::Slow(12_000), Direction::Inbound);
+                for (node, second) in all.iter().zip([20, 0, 20]) {
+                    add(from_second(second), *node, slow);
+                }
+                vec![resume, NoneAsideAtTheEnd]
+            }
+        };
+        schedule
+    }
+
+    fn draw(seed: u64, all: &[NodeId]) -> Self {
+        let rng = Rng::seeded(seed ^ 0xc0_4ba2e);
+        let mut nodes = all.to_vec();
+        nodes.sort_by_cached_key(|_| rng.next_u64());
+        let mut schedule = Self::default();
+        // A third of the faults heal.
+        let span = |begin: Duration| match rng.below(3) {
+            0 => begin..begin + millis(&rng, 3_000, 30_000),
+            _ => begin..Duration::MAX,
+        };
+        let later = || millis(&rng, 0, 30_000);
+        let mut add = |begin, node| {
+            schedule
+                .faults
+                .push((span(begin), Ailment::draw(&rng, node, all)))
+        };
+        match seed % 5 {
+            0 => {
+                if rng.below(3) == 0 {
+                    add(later(), nodes[0]);
+                }
+                schedule.load = Some([FULL_LINK, FULL_LINK, Kind::SlowDisk][rng.below(3) as usize]);
+            }
+            1 => nodes[..all.len() / 2]
+                .iter()
+                .for_each(|node| add(Duration::ZERO, *node)),
+            2 | 3 => {
+                add(Duration::ZERO, nodes[0]);
+                add(later(), nodes[1]);
+            }
+            _ if rng.below(2) == 0 => {
+                add(Duration::ZERO, nodes[0]);
+                schedule.kill = Some((later(), nodes[1]));
+            }
+            _ => {
+                let (zone, others) = nodes.split_at(all.len() / 2);
+                schedule.cut_zone(span(Duration::ZERO), zone, others);
+            }
+        }
+        schedule
+    }
+
+    fn cut_zone(&mut self, span: Range<Duration>, zone: &[NodeId], others: &[NodeId]) {
+        self.faults.extend(
+            zone.iter()
+                .map(|node| (span.clone(), ailment(*node, CUT, others))),
+        );
+    }
+
+    /// The faults that are in force at a time, while `leader` leads the first partition.
+    pub(super) fn at(
+        &self,
+        time: Duration,
+        leader: Option<NodeId>,
+        all: &[NodeId],
+    ) -> Vec<Ailment> {
+        let faults = self.faults.iter().filter(|(span, _)| span.contains(&time));
+        let load = self
+            .load
+            .zip(leader)
+            .map(|(kind, leader)| ailment(leader, kind, all));
+        faults
+            .map(|(_, ailment)| ailment.clone())
+            .chain(load)
+            .collect()
+    }
+}
