@@ -91,6 +91,12 @@ pub struct BrokerState {
     pub aside: Aside,
 }
 
+impl BrokerState {
+    const fn serves(self) -> bool {
+        self.is_active && !self.aside.is_some()
+    }
+}
+
 /// What a node knows of its cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
@@ -123,6 +129,18 @@ impl ClusterView {
     /// How many brokers may be aside at a time.
     fn minority(&self) -> usize {
         self.brokers.len().saturating_sub(1) / 2
+    }
+
+    /// Whether a node sends its clients enough to fill a narrow link, and twice as much as any other node.
+    fn is_busiest(&self, node: NodeId) -> bool {
+        // 6 Mbit/s.
+        const CLIENT_LOAD_MIN: u64 = 750_000;
+        let own = self
+            .reports
+            .get(&node)
+            .map_or(0, |report| report.client_bytes_per_second);
+        let mut others = self.reports.iter().filter(|(other, _)| **other != node);
+        own >= CLIENT_LOAD_MIN && others.all(|(_, other)| other.client_bytes_per_second < own / 2)
     }
 
     fn disk_fault(&self, node: NodeId) -> Option<DiskFault> {

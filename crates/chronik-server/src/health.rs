@@ -27,7 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_io::sync::Mutex;
 use chronik_raft::RaftNode;
-use chronik_replication::health::steering::CutOff;
+use chronik_replication::health::steering::{CutOff, Others, RecentCloses};
 use chronik_replication::health::{Assessment, SAMPLE_INTERVAL};
 use chronik_settings::SessionTiming;
 use chronik_types::codec::DecodeError;
@@ -48,6 +48,7 @@ pub(crate) struct ClusterHealth {
     pub(crate) disk: DiskHealth,
     monitor: Mutex<Monitor>,
     commits: Mutex<Commits>,
+    pub(crate) recent_closes: Mutex<RecentCloses>,
 }
 
 impl ClusterHealth {
@@ -57,6 +58,7 @@ impl ClusterHealth {
             node,
             monitor: Mutex::default(),
             commits: Mutex::default(),
+            recent_closes: Mutex::default(),
         }
     }
 
@@ -88,14 +90,20 @@ impl ClusterHealth {
             return None;
         }
         let monitor = self.monitor.lock();
-        let is_last_survivor = monitor
-            .peers
-            .values()
-            .all(|peer| peer.failure() == Some(LinkFailure::Refused));
-        Some(CutOff {
-            since,
-            is_last_survivor,
-        })
+        let failures = || monitor.peers.values().map(monitor::Peer::failure);
+        let is_silent = |failure: Option<LinkFailure>| {
+            failure.is_some_and(|failure| failure != LinkFailure::Refused)
+        };
+        let others = if !failures().any(is_silent)
+            && failures().flatten().count() * 2 > monitor.peers.len()
+        {
+            Others::Down
+        } else if failures().any(is_silent) && failures().any(|failure| failure.is_none()) {
+            Others::SomeRespond
+        } else {
+            Others::Silent
+        };
+        Some(CutOff { since, others })
     }
 
     /// Whether a partition that this node leads had uncommitted records from the same offset in the last two samples.

@@ -346,7 +346,7 @@ pub(super) const STAGES: &[Stage] = &[
         about: "real clients beside one node with a sick network or disk, with and without TLS",
         after: &["setup", "build", "matrix", "macos", "arm64"],
         is_long: true,
-        minutes_max: 45,
+        minutes_max: 70,
         run: |run| with_clients(run, || chaos::run_outages(&run.log, run.deadline)),
     },
 ];

@@ -8,10 +8,10 @@
 //!    └──────────── no fault for the whole probation, or a worse fault needs its place ◄────────────┘
 //! ```
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use chronik_types::{AsideCause, Instant, NodeId};
+use chronik_types::{AsideCause, Holdups, Instant};
 use chronik_variants::BrokenVariant;
 
 use super::backoff::Backoff;
@@ -54,9 +54,11 @@ pub(super) struct History {
     pub(super) narrow_since: Option<Instant>,
     /// When its stall was last put down to its load.
     pub(super) overloaded_at: Option<Instant>,
+    /// When that began, unless it has been free of it for a minute.
+    overloaded_since: Option<Instant>,
     pub(super) undone_at: Option<Instant>,
     /// The leaders that it has held up since it last served.
-    pub(super) held_up: BTreeSet<NodeId>,
+    pub(super) held_up: Holdups,
     stepped_aside_at: Option<Instant>,
     on_trial_since: Option<Instant>,
     /// When it last had a fault, or otherwise could not show that it works.
@@ -83,8 +85,7 @@ impl History {
             };
         }
         let before = std::mem::replace(&mut self.state, state);
-        let serves = |state: BrokerState| state.is_active && !state.aside.is_some();
-        if serves(before) && !serves(state) {
+        if before.serves() && !state.serves() {
             self.dropouts.push_front(now);
             self.dropouts.truncate(FLAPS);
         }
@@ -96,7 +97,7 @@ impl History {
             self.suspected_at = now;
         }
         match (before.aside.is_some(), state.aside.is_some()) {
-            (false, true) => self.step_aside(now, serves(before)),
+            (false, true) => self.step_aside(now, before.serves()),
             (true, false) => self.probation.end(now),
             (false, false) | (true, true) => {}
         }
@@ -146,6 +147,28 @@ impl History {
         self.narrow_since = None;
         self.stepped_aside_at = None;
         self.dropouts.clear();
+    }
+
+    /// The stall has stayed where it went, so it did not come from this broker's load. Only a first hold ends: a load
+    /// that cannot be given back would otherwise move for ever.
+    pub(super) fn release(&mut self) {
+        self.undone_at.take_if(|_| self.hold.length() == HOLD_MIN);
+    }
+
+    pub(super) fn note_overload(&mut self, now: Instant) {
+        if !is_recent(
+            self.overloaded_at.replace(now),
+            now,
+            Duration::from_secs(60),
+        ) {
+            self.overloaded_since = Some(now);
+        }
+    }
+
+    /// Whether its stall was put down to its load for so long that a move is worth trying.
+    pub(super) fn is_long_overloaded(&self, now: Instant) -> bool {
+        is_recent(self.overloaded_at, now, Duration::from_secs(60))
+            && !is_recent(self.overloaded_since, now, HOLD_MIN)
     }
 
     /// Whether it stays unless something fails outright.

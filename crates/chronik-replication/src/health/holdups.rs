@@ -9,12 +9,10 @@ use super::verdict::FACTOR;
 use super::waits::WAITING_MS;
 use super::{Aside, ClusterView, Waits, Window};
 
+const WINDOWS: [fn(Waits) -> Window; 2] = [|waits| waits.recent, |waits| waits.minute];
+
 /// The leaders whose commits wait for `node`, or would. It is among them unless it does harm only as a follower.
-pub(super) fn held_up_leaders(
-    cluster: &ClusterView,
-    node: NodeId,
-    aside: Aside,
-) -> BTreeSet<NodeId> {
+fn held_up_leaders(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTreeSet<NodeId> {
     let others = || {
         cluster
             .brokers
@@ -40,53 +38,82 @@ pub(super) fn held_up_leaders(
     }) {
         leaders.insert(node);
     }
-    let windows: [fn(Waits) -> Window; 2] = [|waits| waits.recent, |waits| waits.minute];
-    for window in windows {
-        let of = |other| {
-            links(other)
-                .into_iter()
-                .flat_map(|link| [link.link, link.commits])
-                .map(window)
-        };
-        let stalls = others().flat_map(of).filter(|waits| waits.is_stalled);
-        if let Some(longest) = stalls.map(|waits| waits.mean_ms).max() {
-            let own_commits =
-                others().map(|other| window(cluster.waits(node, other).commits).mean_ms);
-            leaders.extend((own_commits.max() > Some(longest / FACTOR)).then_some(node));
-            leaders.extend(
-                others().filter(|other| of(*other).any(|waits| waits.mean_ms > longest / FACTOR)),
-            );
+    leaders.extend(waiting_peers(cluster, node));
+    for window in WINDOWS {
+        let own_commits = others()
+            .map(|other| window(cluster.waits(node, other).commits).mean_ms)
+            .max();
+        if longest_stall(cluster, node, window)
+            .is_some_and(|longest| own_commits > Some(longest / FACTOR))
+        {
+            leaders.insert(node);
         }
     }
     leaders
 }
 
-/// How badly `node` holds up each of these leaders. Failed probes alone do not show that replication has stopped,
-/// because its connection may still work.
-pub(super) fn grade(
-    cluster: &ClusterView,
-    node: NodeId,
-    aside: Aside,
-    leaders: &BTreeSet<NodeId>,
-) -> Holdups {
+/// Adds to `holdups`, which has the leaders that `node` has held up since it stepped aside. Failed probes alone do not show
+/// that replication has stopped, because its connection may still work. Once it has, it counts until the link recovers.
+pub(super) fn update(cluster: &ClusterView, node: NodeId, aside: Aside, holdups: &mut Holdups) {
+    for leader in held_up_leaders(cluster, node, aside) {
+        holdups.entry(leader).or_insert(Holdup::Slow);
+    }
     let has_failed_disk = aside.disk_fault.is_some_and(|fault| !fault.is_slowness());
-    let graded = leaders.iter().map(|leader| {
+    for (leader, holdup) in holdups {
         let of_leader = cluster.waits(*leader, node);
         let has_failed_link = of_leader
             .failure
             .or_else(|| cluster.waits(node, *leader).failure)
             .is_some();
+        let has_waited =
+            *holdup == Holdup::Stopped || of_leader.commits.recent.mean_ms >= WAITING_MS;
         let is_stopped = has_failed_disk
-            || (has_failed_link && of_leader.commits.recent.mean_ms >= WAITING_MS)
+            || (has_failed_link && has_waited)
             || BrokenVariant::SlowNodeLeavesOneCopy.is_active();
-        (
-            *leader,
-            if is_stopped {
-                Holdup::Stopped
-            } else {
-                Holdup::Slow
-            },
-        )
-    });
-    graded.collect_btree()
+        *holdup = if is_stopped {
+            Holdup::Stopped
+        } else {
+            Holdup::Slow
+        };
+    }
+}
+
+/// The peers with which `node` has a stall, or waits that are nearly as long.
+pub(super) fn waiting_peers(cluster: &ClusterView, node: NodeId) -> BTreeSet<NodeId> {
+    let others = || {
+        cluster
+            .brokers
+            .keys()
+            .copied()
+            .filter(|other| *other != node)
+    };
+    let mut peers = BTreeSet::new();
+    for window in WINDOWS {
+        let longest = longest_stall(cluster, node, window);
+        let is_similar =
+            |waits: Window| longest.is_some_and(|longest| waits.mean_ms > longest / FACTOR);
+        peers.extend(others().filter(|other| {
+            waits_between(cluster, node, *other)
+                .map(window)
+                .any(is_similar)
+        }));
+    }
+    peers
+}
+
+fn waits_between(cluster: &ClusterView, one: NodeId, other: NodeId) -> impl Iterator<Item = Waits> {
+    let links = [cluster.waits(one, other), cluster.waits(other, one)];
+    links.into_iter().flat_map(|link| [link.link, link.commits])
+}
+
+fn longest_stall(cluster: &ClusterView, node: NodeId, window: fn(Waits) -> Window) -> Option<u16> {
+    let waits = cluster
+        .brokers
+        .keys()
+        .flat_map(|other| waits_between(cluster, node, *other));
+    waits
+        .map(window)
+        .filter(|waits| waits.is_stalled)
+        .map(|waits| waits.mean_ms)
+        .max()
 }

@@ -13,6 +13,8 @@
 //! | sends a group's heartbeats | NOT_COORDINATOR, at such intervals |
 //! | needs the controller | an error after 3 s |
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use chronik_types::Instant;
@@ -24,6 +26,8 @@ pub const PATIENCE: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The least time that a connection lasts, and that a request waits for the controller.
 const CONNECTION_MIN: Duration = Duration::from_secs(3);
+/// Long enough for librdkafka to give up a Metadata request, which it retries twice on new connections.
+const RETRIES: Duration = Duration::from_millis(1500);
 /// Longer than the Java client backs off between two Metadata requests.
 const THROTTLE: Duration = Duration::from_secs(2);
 /// For a library that backs off, this time with closed connections alternates with the same time without. librdkafka
@@ -33,7 +37,8 @@ const ROUND: Duration = Duration::from_secs(12);
 /// How a client library reacts to errors and closed connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Library {
-    /// It reports an error once it has no connection left, on which kcat exits, and reconnects ever more slowly.
+    /// It tries another node only when it has no connection left. Once all have failed, it reports an error on which kcat
+    /// exits. It also reconnects ever more slowly.
     needs_connection: bool,
     /// It sends no lookup to a node that throttles it.
     avoids_throttle: bool,
@@ -76,8 +81,36 @@ impl Library {
 pub struct CutOff {
     /// When that began.
     pub since: Instant,
-    /// Whether the ports of all other nodes refuse connections, as they do when the processes have ended.
-    pub is_last_survivor: bool,
+    /// What its probes show.
+    pub others: Others,
+}
+
+/// The other nodes, as a node that is cut off sees them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Others {
+    /// Most refuse connections, as they do when their processes have ended, and none is silent.
+    Down,
+    /// None responds, or the probes do not show why this node is cut off.
+    Silent,
+    /// Some respond, and are probably cut off too. The rest are silent.
+    SomeRespond,
+}
+
+/// The clients' addresses whose connections a node has just closed.
+#[derive(Debug, Default)]
+pub struct RecentCloses(BTreeMap<IpAddr, Instant>);
+
+impl RecentCloses {
+    fn has(&self, client: IpAddr, now: Instant) -> bool {
+        self.0
+            .get(&client)
+            .is_some_and(|at| now.since(*at) < RETRIES)
+    }
+
+    fn add(&mut self, client: IpAddr, now: Instant) {
+        self.0.retain(|_, at| now.since(*at) < RETRIES);
+        self.0.insert(client, now);
+    }
 }
 
 /// Why a client should ask another node, in ascending order of urgency.
@@ -196,17 +229,31 @@ impl Steering {
     /// The client asks where to go. Returns whether to close the connection instead of responding.
     ///
     /// Clients ask after an error, which may have come on another connection or from another node that is cut off.
-    pub fn on_lookup(&mut self, now: Instant, cut_off: CutOff) -> bool {
-        if self.need == Need::LosesWrites {
-            return true;
-        }
+    pub fn on_lookup(
+        &mut self,
+        now: Instant,
+        cut_off: CutOff,
+        client: IpAddr,
+        closes: &mut RecentCloses,
+    ) -> bool {
         let is_recent = |at: Option<Instant>| at.is_some_and(|at| now.since(at) < PATIENCE);
         let is_served =
             is_recent(self.read_at) || (is_recent(self.written_at) && self.need == Need::None);
         let is_pause = now.since(cut_off.since).as_secs() / ROUND.as_secs() % 2 == 1;
-        now.since(self.opened_at) >= CONNECTION_MIN
-            && !is_served
-            && !(self.library.needs_connection && (is_pause || cut_off.is_last_survivor))
+        let is_spared = is_served
+            || cut_off.others == Others::Down
+            || (self.library.needs_connection && is_pause);
+        if self.need == Need::LosesWrites
+            || (!is_spared && now.since(self.opened_at) >= CONNECTION_MIN)
+        {
+            closes.add(client, now);
+            return true;
+        }
+        // If its retries were served, two nodes that are cut off would keep such a library between them.
+        !is_spared
+            && self.library.needs_connection
+            && cut_off.others == Others::SomeRespond
+            && closes.has(client, now)
     }
 
     /// The throttle time of a Produce or Fetch response. It leaves time for the partitions that this node still serves.
@@ -239,6 +286,7 @@ impl Steering {
 
 #[cfg(test)]
 mod tests {
+    use super::Others::{Down, Silent, SomeRespond};
     use super::*;
 
     const JAVA: &str = "apache-kafka-java";
@@ -249,18 +297,20 @@ mod tests {
     /// and reconnects at once.
     fn closes(
         software: &str,
-        is_last_survivor: bool,
+        others: Others,
         request: impl Fn(&mut Steering, Instant),
     ) -> Vec<u64> {
         let at = |second: u64| Instant::default() + Duration::from_secs(100 + second);
         let cut_off = CutOff {
             since: at(0),
-            is_last_survivor,
+            others,
         };
         let mut steering = Steering::new(cut_off, Library::named(software), Instant::default());
+        let mut recent = RecentCloses::default();
         let closed = (0..30).filter(|second| {
             request(&mut steering, at(*second));
-            let is_closed = steering.on_lookup(at(*second), cut_off);
+            let is_closed =
+                steering.on_lookup(at(*second), cut_off, [127, 0, 0, 1].into(), &mut recent);
             if is_closed {
                 steering = Steering::new(cut_off, Library::named(software), at(*second));
             }
@@ -278,19 +328,19 @@ mod tests {
     #[test]
     fn a_waiting_producer_is_disconnected_every_three_seconds_and_librdkafka_gets_pauses() {
         assert_eq!(
-            closes(JAVA, false, write(Acks::All)),
+            closes(JAVA, Silent, write(Acks::All)),
             Vec::from_iter((0..30).step_by(3))
         );
         assert_eq!(
-            closes(LIBRDKAFKA, false, write(Acks::All)),
+            closes(LIBRDKAFKA, Silent, write(Acks::All)),
             [0, 3, 6, 9, 24, 27]
         );
     }
 
     #[test]
-    fn librdkafka_keeps_its_connection_to_the_last_survivor_unless_it_may_lose_writes() {
-        assert_eq!(closes(LIBRDKAFKA, true, write(Acks::All)), []);
-        assert_eq!(closes(LIBRDKAFKA, true, write(Acks::Leader))[..2], [3, 7]);
+    fn a_client_keeps_its_connection_to_the_last_survivor_unless_it_may_lose_writes() {
+        assert_eq!(closes(LIBRDKAFKA, Down, write(Acks::All)), []);
+        assert_eq!(closes(LIBRDKAFKA, Down, write(Acks::Leader))[..2], [3, 7]);
     }
 
     #[test]
@@ -298,14 +348,14 @@ mod tests {
         let fetch = |has_records| {
             move |steering: &mut Steering, now| _ = steering.on_fetch(now, has_records)
         };
-        assert_eq!(closes(JAVA, false, fetch(true)), []);
-        assert_eq!(closes(JAVA, false, fetch(false))[..2], [0, 3]);
+        assert_eq!(closes(JAVA, Silent, fetch(true)), []);
+        assert_eq!(closes(JAVA, Silent, fetch(false))[..2], [0, 3]);
     }
 
     #[test]
     fn a_lookup_closes_any_connection_that_is_not_being_served() {
-        assert_eq!(closes(FRANZ_GO, false, |_, _| {})[..2], [0, 3]);
-        assert_eq!(closes(JAVA, false, Steering::on_served_write), []);
+        assert_eq!(closes(FRANZ_GO, Silent, |_, _| {})[..2], [0, 3]);
+        assert_eq!(closes(JAVA, Silent, Steering::on_served_write), []);
     }
 
     #[test]
@@ -315,7 +365,7 @@ mod tests {
             let mut steering = Steering::new(
                 CutOff {
                     since,
-                    is_last_survivor: false,
+                    others: Silent,
                 },
                 Library::named(software),
                 since,
@@ -329,5 +379,14 @@ mod tests {
             });
             assert_eq!(throttled.collect::<Vec<_>>(), expected);
         }
+    }
+
+    #[test]
+    fn librdkafka_also_loses_the_connections_of_its_retries_if_another_node_is_cut_off_too() {
+        assert_eq!(
+            closes(LIBRDKAFKA, SomeRespond, write(Acks::All))[..4],
+            [0, 1, 4, 5]
+        );
+        assert_eq!(closes(JAVA, SomeRespond, write(Acks::All))[..2], [0, 3]);
     }
 }

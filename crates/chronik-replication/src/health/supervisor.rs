@@ -21,8 +21,6 @@ const NARROW_MS: u16 = 25;
 const NARROW_SPAN: Duration = Duration::from_secs(3600);
 /// The time that the leaderships get to return after a move was undone. No other move is made meanwhile.
 const UNDO_SPAN: Duration = Duration::from_secs(30);
-/// Clients that read this much fill a link of 6 Mbit/s. Behind a narrower one, a move is tried.
-const CLIENT_LOAD_MIN: u64 = 750_000;
 /// How long a broker still counts as overloaded, so that the finding does not come and go.
 const OVERLOADED_SPAN: Duration = Duration::from_secs(10);
 
@@ -85,13 +83,8 @@ impl Supervisor {
                 history.held_up.clear();
                 continue;
             };
-            history
-                .held_up
-                .extend(holdups::held_up_leaders(&running, *node, *aside));
-            assessment.holdups.insert(
-                *node,
-                holdups::grade(cluster, *node, *aside, &history.held_up),
-            );
+            holdups::update(&running, *node, *aside, &mut history.held_up);
+            assessment.holdups.insert(*node, history.held_up.clone());
         }
         assessment
     }
@@ -186,17 +179,13 @@ impl Supervisor {
         candidates
     }
 
-    /// Removes the brokers whose stall comes from their load, which would move with their leaderships.
+    /// Removes the brokers that a move would not help, above all those whose stall comes from their load.
     fn remove_overloaded(
         &mut self,
         now: Instant,
         running: &ClusterView,
         candidates: &mut Vec<Candidate>,
     ) {
-        let suspects: BTreeSet<_> = candidates
-            .iter()
-            .map(|candidate| candidate.node)
-            .collect_btree();
         candidates.retain(|candidate| {
             if candidate.severity == Severity::Failed {
                 return true;
@@ -205,32 +194,40 @@ impl Supervisor {
             let is_new = !history.state.aside.is_some();
             let is_load = history.is_held(now)
                 || (is_new
-                    && (self.undo_moves_before(now, candidate)
-                        || serves_most_clients(running, candidate, &suspects)));
-            if is_load && let Some(history) = self.brokers.get_mut(&candidate.node) {
-                history.overloaded_at = Some(now);
+                    && !history.is_long_overloaded(now)
+                    && serves_most_clients(running, candidate));
+            if let Some(history) = self.brokers.get_mut(&candidate.node).filter(|_| is_load) {
+                history.note_overload(now);
             }
-            // One move is judged before the next is made.
-            let is_pending = |history: &History| {
-                history.trial(now, candidate.earliest()) == Some(Trial::Pending)
-            };
-            let must_wait = is_new && self.brokers.values().any(is_pending);
-            !is_load && !must_wait
+            let must_stay = is_load
+                || (is_new
+                    && (cannot_be_dialled(running, candidate.node)
+                        || self.judge_earlier_moves(now, candidate)));
+            !must_stay
         });
     }
 
-    /// Undoes the moves that the candidate's stall has followed. Returns whether a move is being undone.
-    fn undo_moves_before(&mut self, now: Instant, candidate: &Candidate) -> bool {
-        for history in self.brokers.values_mut() {
-            if history.trial(now, candidate.earliest()) == Some(Trial::FaultHasEnded)
-                && !BrokenVariant::MovesNeverUndone.is_active()
-            {
-                history.undo(now);
+    /// Undoes the moves that the candidate's stall has followed. Returns whether the candidate must wait, because a move is
+    /// still being judged or undone.
+    fn judge_earlier_moves(&mut self, now: Instant, candidate: &Candidate) -> bool {
+        let mut must_wait = false;
+        for history in self
+            .brokers
+            .values_mut()
+            .filter(|_| !BrokenVariant::MovesNeverUndone.is_active())
+        {
+            match history.trial(now, candidate.earliest()) {
+                Some(Trial::Pending) => must_wait = true,
+                Some(Trial::FaultHasEnded) => history.undo(now),
+                None => {}
+            }
+            if is_recent(history.undone_at, now, UNDO_SPAN) {
+                must_wait = true;
+            } else if is_recent(history.undone_at, now, UNDO_SPAN + SETTLING) {
+                history.release();
             }
         }
-        self.brokers
-            .values()
-            .any(|history| is_recent(history.undone_at, now, UNDO_SPAN))
+        must_wait
     }
 
     fn fill_minority(
@@ -249,8 +246,13 @@ impl Supervisor {
             .iter()
             .map(|candidate| (candidate.node, candidate.aside));
         let mut chosen = BTreeMap::new();
-        let mut places = cluster.minority();
-        for (node, aside) in faulty.chain(remaining) {
+        // Of two nodes, one with a slow disk still hands over its leaderships.
+        let is_pair = cluster.brokers.len() == 2;
+        let mut places = cluster.minority() + usize::from(is_pair);
+        for (node, aside) in faulty
+            .chain(remaining)
+            .filter(|(_, aside)| !is_pair || aside.disk_fault.is_some())
+        {
             if aside.is_some()
                 && !chosen.contains_key(&node)
                 && (places > 0 || !aside.takes_place())
@@ -260,7 +262,8 @@ impl Supervisor {
             }
         }
         assert!(
-            chosen.values().filter(|aside| aside.takes_place()).count() <= cluster.minority(),
+            chosen.values().filter(|aside| aside.takes_place()).count()
+                <= cluster.minority().max(1),
             "I22: more than a minority would be aside: {chosen:?}"
         );
         chosen
@@ -329,24 +332,26 @@ impl Supervisor {
     }
 }
 
-/// Whether the candidate's links stall while it sends its clients far more than any node without a stall does.
-fn serves_most_clients(
-    cluster: &ClusterView,
-    candidate: &Candidate,
-    suspects: &BTreeSet<NodeId>,
-) -> bool {
-    let Some(own) = cluster.reports.get(&candidate.node) else {
-        return false;
-    };
-    let mut others = cluster
-        .reports
-        .iter()
-        .filter(|(node, _)| !suspects.contains(node));
+/// Whether several of the candidate's links stall while it is the busiest node.
+fn serves_most_clients(cluster: &ClusterView, candidate: &Candidate) -> bool {
     candidate.aside.disk_fault.is_none()
         && candidate.aside.cause != Some(AsideCause::Stalls)
-        && own.client_bytes_per_second >= CLIENT_LOAD_MIN
-        && others.all(|(_, other)| other.client_bytes_per_second < own.client_bytes_per_second / 2)
+        && cluster.is_busiest(candidate.node)
+        && holdups::waiting_peers(cluster, candidate.node).len() > 1
         && !BrokenVariant::ConsumerLoadIgnored.is_active()
+}
+
+/// Whether no other node can open a connection to this one, or it to none. A move would cut it off.
+fn cannot_be_dialled(cluster: &ClusterView, node: NodeId) -> bool {
+    let others = || {
+        cluster
+            .brokers
+            .keys()
+            .copied()
+            .filter(|other| *other != node)
+    };
+    others().all(|other| cluster.waits(other, node).is_dormant)
+        || others().all(|other| cluster.waits(node, other).is_dormant)
 }
 
 fn has_narrow_link(cluster: &ClusterView, node: NodeId) -> bool {

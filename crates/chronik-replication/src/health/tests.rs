@@ -253,13 +253,20 @@ fn a_move_that_the_stall_follows_is_undone_and_tried_again_at_growing_intervals(
         );
         assert_eq!(last.overloaded, [NodeId::new(1)].into());
     }
-    let disk = |from, to, _, aside: &[i32]| {
+    // The disk monitor needs nine samples to find that the new leader's disk is slow.
+    let leadership = std::cell::Cell::new((1, 0));
+    let disk = |from, to, at, aside: &[i32]| {
+        if leadership.get().0 != leader(aside) {
+            leadership.set((leader(aside), at));
+        }
+        let (node, since) = leadership.get();
         when(
-            from == to && from == leader(aside),
+            (from, to) == (node, node) && at >= since + 4500,
             Disk(DiskFault::SlowReads, 0),
         )
     };
-    assert_eq!(run(3, 200, disk).0.last().unwrap().1, []);
+    let (changes, _) = run(3, 200, disk);
+    assert_eq!(changes, [(4, vec![1]), (9, vec![])]);
 }
 
 #[test]
@@ -291,6 +298,31 @@ fn the_node_that_serves_most_readers_stays_unless_another_serves_as_many() {
         (vec![], [NodeId::new(1)].into())
     );
     assert_eq!(with_readers(4_000_000).0, [(3, vec![1])]);
+}
+
+#[test]
+fn readers_excuse_no_single_link_and_no_stall_for_ever() {
+    let stalling = |peers: &'static [i32]| {
+        let script = |from, to, _, _: &[i32]| match (from, to) {
+            (1, 1) => Readers(5_000_000),
+            _ => when(to == 1 && peers.contains(&from), Wait(2000)),
+        };
+        run(3, 400, script).0
+    };
+    // The end of the link that has no readers steps aside.
+    assert_eq!(stalling(&[2]), [(3, vec![2])]);
+    assert_eq!(stalling(&[2, 3]), [(303, vec![1])]);
+}
+
+#[test]
+fn of_two_nodes_one_steps_aside_only_for_its_disk() {
+    assert_eq!(
+        changes(2, |from, to, _| when(
+            (from, to) == (1, 1),
+            Disk(DiskFault::SlowReads, 0)
+        )),
+        [(0, vec![1])]
+    );
 }
 
 #[test]

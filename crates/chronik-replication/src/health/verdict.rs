@@ -125,7 +125,13 @@ impl Verdict {
                 .iter()
                 .filter(|edge| window(edge).mean_ms > longest / FACTOR);
             let mut graph: Vec<_> = stalls.iter().chain(similar).copied().collect();
-            let found = best_cover(cluster, &graph, &all).or_else(|| {
+            // A node that has left for a worse fault stays, or load that follows the leaderships would swap the ends of a link.
+            let kept: Vec<_> = cover
+                .iter()
+                .copied()
+                .filter(|node| !cluster.brokers[node].serves())
+                .collect();
+            let found = best_cover(cluster, &graph, &all, &kept).or_else(|| {
                 graph.retain(|edge| {
                     let has_slow_disk = edge
                         .ends
@@ -133,9 +139,13 @@ impl Verdict {
                         .any(|end| cluster.disk_fault(*end).is_some());
                     !has_slow_disk || edge.touches(&cover) || window(edge).mean_ms > longest / 2
                 });
-                best_cover(cluster, &graph, &all)
+                best_cover(cluster, &graph, &all, &kept)
             });
-            if let Some(found) = found {
+            let moves_load = |found: &Vec<NodeId>| {
+                cover.iter().any(|node| !found.contains(node))
+                    && found.iter().any(|node| cluster.is_busiest(*node))
+            };
+            if let Some(found) = found.filter(|found| !moves_load(found)) {
                 cover = found;
                 drop_needless(cluster, &mut cover, &stalls);
             }
@@ -203,20 +213,24 @@ fn edges(cluster: &ClusterView) -> Vec<Edge> {
     edges
 }
 
-/// Of the smallest covers, the one that moves the fewest nodes, and then the one with the most waiting.
-fn best_cover(cluster: &ClusterView, graph: &[Edge], all: &[Edge]) -> Option<Vec<NodeId>> {
+/// Of the smallest covers, the one that moves the fewest nodes, then one without the busiest, and then the one with the most waiting.
+fn best_cover(
+    cluster: &ClusterView,
+    graph: &[Edge],
+    all: &[Edge],
+    kept: &[NodeId],
+) -> Option<Vec<NodeId>> {
     let mut covers = Vec::new();
-    for size in 0..=cluster.minority().min(COVER_MAX) {
+    for size in kept.len()..=cluster.minority().min(COVER_MAX) {
         if covers.is_empty() {
-            collect_covers(graph, size, &mut Vec::new(), &mut covers);
+            collect_covers(graph, size, &mut kept.to_vec(), &mut covers);
         }
     }
     covers.into_iter().max_by_key(|cover| {
         let serving = cover
             .iter()
             .filter(|node| cluster.disk_fault(**node).is_none())
-            .map(|node| &cluster.brokers[node])
-            .filter(|broker| broker.is_active && !broker.aside.is_some());
+            .filter(|node| cluster.brokers[node].serves());
         let weight = |edge: &Edge| {
             u64::from(edge.waits.recent.mean_ms) + u64::from(edge.waits.minute.mean_ms)
         };
@@ -230,7 +244,11 @@ fn best_cover(cluster: &ClusterView, graph: &[Edge], all: &[Edge]) -> Option<Vec
             .filter(|edge| cover.contains(&edge.ends[0]))
             .map(weight)
             .sum();
-        (Reverse(serving.count()), waiting * 16 + accused)
+        (
+            Reverse(serving.count()),
+            !cover.iter().any(|node| cluster.is_busiest(*node)),
+            waiting * 16 + accused,
+        )
     })
 }
 

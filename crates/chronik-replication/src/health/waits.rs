@@ -58,7 +58,7 @@ impl WaitHistory {
 
     /// A fault is lasting once stalls have taken `patience` of a span that is 1.6 times as long.
     pub fn summary(&self, now: Instant, patience: Duration) -> Waits {
-        let is_current = self.within(now, CURRENT).any(|(_, wait)| wait >= STALL_MIN);
+        let is_current = self.has_current_stall(now);
         let span = patience * 8 / 5;
         Waits {
             recent: Window {
@@ -70,6 +70,11 @@ impl WaitHistory {
                 is_stalled: is_current && self.is_intermittent(now),
             },
         }
+    }
+
+    /// Whether a stall goes on, or has just ended.
+    pub fn has_current_stall(&self, now: Instant) -> bool {
+        self.within(now, CURRENT).any(|(_, wait)| wait >= STALL_MIN)
     }
 
     /// Whether several stalls have taken too much of the last minute, and the next one may yet come.

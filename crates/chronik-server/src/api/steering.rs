@@ -7,7 +7,7 @@ use std::time::Duration;
 use chronik_controller::MetadataImage;
 use chronik_protocol::ApiKey;
 use chronik_replication::Acks;
-use chronik_replication::health::steering::{CutOff, Library, PATIENCE, Steering};
+use chronik_replication::health::steering::{CutOff, Library, Others, PATIENCE, Steering};
 use chronik_types::{ErrorCode, Instant, NodeId};
 use chronik_variants::BrokenVariant;
 
@@ -15,8 +15,8 @@ use super::Context;
 use super::access::TopicKey;
 use crate::replica::replication::TopicIdPartition;
 
-/// A connection is closed after a random part of this time. If all nodes are cut off, a client would otherwise lose all
-/// its connections at once.
+/// A node that reaches no other closes a connection after a random part of this time. If all nodes are cut off, a client
+/// would otherwise lose all its connections at once.
 const CLOSE_DELAY_MAX_MS: u64 = 300;
 
 impl Context {
@@ -137,8 +137,17 @@ impl Context {
             api_key,
             ApiKey::Metadata | ApiKey::FindCoordinator | ApiKey::InitProducerId
         );
-        (is_lookup && self.steer(Steering::on_lookup))
-            .then(|| Duration::from_millis(self.node.env.rng.below(CLOSE_DELAY_MAX_MS)))
+        let decide = |steering: &mut Steering, now, cut_off| {
+            let mut closes = self.node.cluster_health.recent_closes.lock();
+            let is_closed =
+                steering.on_lookup(now, cut_off, self.connection.peer.ip(), &mut closes);
+            let delay_ms = || match cut_off.others {
+                Others::Silent => self.node.env.rng.below(CLOSE_DELAY_MAX_MS),
+                Others::Down | Others::SomeRespond => 0,
+            };
+            is_closed.then(|| Duration::from_millis(delay_ms()))
+        };
+        is_lookup.then(|| self.steer(decide)).flatten()
     }
 
     /// The controller to name. Any broker forwards to the real one, but not one that is cut off.

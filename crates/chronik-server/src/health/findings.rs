@@ -28,10 +28,12 @@ impl ClusterHealth {
         };
         let me = self.node.config.node_id;
         let overloaded = self.nodes_with_full_links();
-        let readers = overloaded
+        let clients = overloaded
             .contains(&me)
-            .then(|| self.node.clients.busiest_readers());
+            .then(|| self.node.clients.busiest());
         let monitor = self.monitor.lock();
+        let own = monitor.report.health.own;
+        let clients = clients.filter(|_| !own.recent.is_stalled && !own.minute.is_stalled);
         let links = monitor.peers.iter().filter_map(|(id, peer)| {
             let address = self.node.peers.address(*id)?;
             let has_lasted = peer
@@ -63,10 +65,10 @@ impl ClusterHealth {
                      network cards, cables and devices between the two"
                 );
                 ("corrupt", detail, true)
-            } else if let Some(readers) = &readers {
+            } else if let Some(clients) = &clients {
                 let detail = format!(
-                    "clients fill the network link of node {me}{readers}. Its partitions stay, because the load would \
-                     follow them; set a consumer_byte_rate quota, or add bandwidth"
+                    "clients fill the network link of node {me}{clients}. Its partitions stay, because the load would \
+                     follow them; give those clients a quota, or add bandwidth"
                 );
                 ("full", detail, true)
             } else if overloaded.contains(id) {

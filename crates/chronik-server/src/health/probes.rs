@@ -111,7 +111,7 @@ impl Prober {
         while round.changed().await.is_ok() {
             let began = self.now();
             let is_due = self.health.node.peers.take_failed_connect(self.peer)
-                || began.since(opened_at) >= RECONNECT_INTERVAL;
+                || began.since(opened_at) >= self.reconnect_interval();
             connection.take_if(|_| is_due && !BrokenVariant::ProbesNeverReconnect.is_active());
             let mut bytes = PROBE_BYTES;
             if connection.is_none() {
@@ -123,6 +123,16 @@ impl Prober {
             }
             let result = self.exchange(&mut connection, Channel::Probe, bytes).await;
             self.with_peer(|peer| peer.on_probe(began, bytes > PROBE_BYTES, result));
+        }
+    }
+
+    /// Shorter while commits wait, because a node may soon step aside, which needs new connections.
+    fn reconnect_interval(&self) -> Duration {
+        let now = self.now();
+        if self.with_peer(|peer| peer.commits.has_current_stall(now)) == Some(true) {
+            RECONNECT_INTERVAL / 5
+        } else {
+            RECONNECT_INTERVAL
         }
     }
 

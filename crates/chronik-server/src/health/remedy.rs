@@ -59,7 +59,18 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         let is_handing_over = assessment.aside.contains_key(&node.config.node_id)
             && may_hand_over(node, &image)
             && successors.healthier().is_some();
-        if !raft.leadership().borrow().is_local || published == state || is_handing_over {
+        if published == state || is_handing_over {
+            continue;
+        }
+        let leadership = *raft.leadership().borrow();
+        if !leadership.is_local {
+            let controller = leadership.leader.map(|leader| leader.node_id);
+            if controller
+                .is_some_and(|node| !image.node_supports(node, ChronikVersion::HealthReports))
+            {
+                let is_applied = publish_own_disk_fault(node, &image, &assessment).await;
+                published = state.filter(|_| is_applied);
+            }
             continue;
         }
         // Submitted together, they take one entry of the log, which matters beside a slow disk.
@@ -77,6 +88,23 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
             // The next change of the metadata repeats it.
             let _ = tokio::time::timeout(CONTROLLER_WAIT, elected).await;
         }
+    }
+}
+
+/// The controller of an older release expects that from each node.
+async fn publish_own_disk_fault(
+    node: &Broker,
+    image: &MetadataImage,
+    assessment: &Assessment,
+) -> bool {
+    let own = statuses(image, assessment)
+        .into_iter()
+        .find(|(broker, status)| {
+            broker.node == node.config.node_id && matches!(status, WantedStatus::DiskFault(_))
+        });
+    match own {
+        Some((broker, status)) => submit(node, broker, status).await,
+        None => true,
     }
 }
 

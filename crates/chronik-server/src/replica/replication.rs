@@ -33,7 +33,7 @@ use chronik_controller::{BrokerRegistration, MetadataImage};
 use chronik_io::Clock;
 use chronik_io::sync::RwLock;
 use chronik_types::{
-    BrokerEpoch, CollectBTree, DiskFault, NodeId, PartitionId, TopicId, TopicName,
+    BrokerEpoch, ChronikVersion, CollectBTree, DiskFault, NodeId, PartitionId, TopicId, TopicName,
 };
 
 pub(crate) use bulk::{BulkTransfers, Transfer};
@@ -191,8 +191,13 @@ impl Replication {
             &self.without_fault,
             without_fault.map(broker_epoch).collect_btree(),
         );
+        // The controller of an older release would refuse them.
+        let may_join = image
+            .running_node_without(ChronikVersion::HealthReports)
+            .is_none();
         let slow = active().filter(|broker| {
-            broker.has_fault()
+            may_join
+                && broker.has_fault()
                 && !broker.disk_full
                 && broker.disk_fault.is_none_or(DiskFault::is_slowness)
         });

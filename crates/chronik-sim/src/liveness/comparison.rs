@@ -4,7 +4,7 @@
 //! |---|---|
 //! | each partition's longest time without an acknowledged write | the time of a handover |
 //! | the acknowledged writes | a tenth, for the handovers, and because lost packets differ between the runs |
-//! | the partitions that one more crash would take offline at the end | none |
+//! | for how much of the last 15 s one more crash would take each partition offline | 5 s, because fencings differ between the runs |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -71,7 +71,7 @@ fn compare(on: &Outcome, off: &Outcome) -> Vec<String> {
     let mut worse = Vec::new();
     for ((id, on), off) in on.partitions.iter().zip(off.partitions.values()) {
         if on.longest_outage > off.longest_outage + BOUND
-            || (on.exposed >= ENDING && off.exposed.is_zero() && off.is_online)
+            || (on.exposed > off.exposed + ENDING / 3 && off.is_online)
         {
             worse.push(format!(
                 "{TOPIC}-{id} had {on:?}, and without stepping aside {off:?}"
@@ -210,6 +210,11 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
             };
             partitions(&image).all(|(_, state)| !unrelated(state) || state.isr.contains(&node))
         }
+        Expectation::StepsAside => run
+            .nodes
+            .world
+            .recorder
+            .has_noted(noted, "broker_stepped_aside"),
         Expectation::NoneAsideAtTheEnd => image.brokers().all(|broker| !broker.has_fault()),
     };
     let unmet = schedule

@@ -14,7 +14,7 @@ use super::workload::Load;
 use crate::trouble::millis;
 
 /// The seeds of [`Schedule::known`].
-pub(super) const KNOWN_CASES: u64 = 13;
+pub(super) const KNOWN_CASES: u64 = 14;
 /// How long a run lasts after the first fault has begun.
 pub(super) const LENGTH: Duration = Duration::from_secs(70);
 
@@ -38,6 +38,7 @@ pub(super) enum Expectation {
     /// This node is in every ISR that does not have the other.
     KeepsIsrsWithout(NodeId, NodeId),
     NoneAsideAtTheEnd,
+    StepsAside,
 }
 
 /// What is known before the cluster starts.
@@ -56,7 +57,7 @@ impl Layout {
             ..=KNOWN_CASES => (3, 3),
             _ => [(5, 2), (3, 3), (3, 3), (5, 3), (3, 3), (3, 3)][(seed % 6) as usize],
         };
-        let has_replay = seed == 1 || (seed > KNOWN_CASES && seed.is_multiple_of(10));
+        let has_replay = [1, 14].contains(&seed) || (seed > KNOWN_CASES && seed.is_multiple_of(10));
         Self {
             nodes,
             load: Load::Writers {
@@ -159,6 +160,14 @@ impl Schedule {
             10 => {
                 add(from_second(0), replicas[0][1], Kind::SlowDisk);
                 vec![resume]
+            }
+            14 => {
+                let slow = Kind::Links(LinkFault::Slow(7_000), Direction::Both);
+                schedule.faults.push((
+                    from_second(0),
+                    ailment(replicas[0][0], slow, &replicas[0][1..2]),
+                ));
+                vec![resume, Expectation::StepsAside]
             }
             13 => {
                 let kind = Kind::Links(LinkFault::NewConnectionsDropped, Direction::Both);

@@ -288,7 +288,7 @@ fn disk_and_port(site: &Site<'_>, nodes: &[usize], is_disk_first: bool) -> Resul
     check_writes(&mut traffic, HANDOVER)
 }
 
-/// The clients know only the node that is cut off with the controller, and it leads their partitions.
+/// The clients are given only nodes that get cut off. The one beside the controller leads their partitions.
 fn zone(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
     const LINES_PER_SECOND: u64 = 20;
     const LINES: u64 = 22 * LINES_PER_SECOND;
@@ -296,7 +296,9 @@ fn zone(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
         create(site, topic, &[&nodes[1..4]])?;
     }
     let mut traffic = start_traffic(site, nodes[1], 1)?;
-    let address = site.cluster.addresses.kafka_of(nodes[1]);
+    let address = [nodes[0], nodes[1]]
+        .map(|node| site.cluster.addresses.kafka_of(node))
+        .join(",");
     // kcat reads its input in blocks of 1 KiB.
     let lines = format!("for n in $(seq {LINES}); do printf '%01023d\\n' $n; sleep 0.05; done");
     let mut producer = start(

@@ -106,10 +106,12 @@ impl<'a> Visitor<'a> {
                 .then_some(index)
         });
         let indexes: Vec<_> = replicated.collect();
-        let has_records = indexes
-            .iter()
-            .any(|index| self.set.entry(*index).status().backlog_bytes() > 0);
-        if !indexes.is_empty() && self.context.turns_away_fetch(has_records) {
+        // No other node has a partition with one replica.
+        let has_records = indexes.is_empty()
+            || indexes
+                .iter()
+                .any(|index| self.set.entry(*index).status().backlog_bytes() > 0);
+        if self.context.turns_away_fetch(has_records) {
             for index in indexes {
                 self.set.fail(index, ErrorCode::NotLeaderOrFollower, None);
             }

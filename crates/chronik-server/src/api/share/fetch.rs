@@ -181,7 +181,10 @@ impl Exchange<'_> {
             .map(|(key, _)| *key)
             .filter(|key| self.context.is_replicated(*key))
             .collect();
-        if !keys.is_empty() && self.context.turns_away_fetch(has_records) {
+        if self
+            .context
+            .turns_away_fetch(has_records || keys.is_empty())
+        {
             for key in keys {
                 self.results
                     .entry(key)

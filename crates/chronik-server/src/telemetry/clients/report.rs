@@ -39,27 +39,30 @@ impl Clients {
         clients
     }
 
-    /// The clients that read most now, as a parenthesis for a finding; empty if none reads.
-    pub(crate) fn busiest_readers(&self) -> String {
+    /// The clients that read and write most now, in brackets for a finding; empty if there are none.
+    pub(crate) fn busiest(&self) -> String {
         const NAMED_MAX: usize = 3;
         let measured = self.0.clock.now().since(self.0.table.lock().rounds[1]);
         let seconds = measured.as_secs_f64().max(0.1);
-        let rate = |usage: &Usage| -> f64 {
-            let reads = usage
-                .topics
-                .iter()
-                .filter(|((_, direction), _)| *direction == Direction::Read);
-            reads
-                .map(|(_, meter)| meter.amount(seconds).per_second)
-                .sum()
-        };
-        let mut readers = self.sums(|_, usage| rate(usage) > 0.0);
-        readers.sort_by_cached_key(|(_, usage)| std::cmp::Reverse(rate(usage) as u64));
-        let named = readers.iter().take(NAMED_MAX).map(|(client, usage)| {
-            format!("{} reads {:.1} MB/s", client.identity(), rate(usage) / 1e6)
-        });
-        let others =
-            (readers.len() > NAMED_MAX).then(|| format!("{} more", readers.len() - NAMED_MAX));
+        let mut flows = Vec::new();
+        for (client, usage) in self.sums(|_, usage| !usage.topics.is_empty()) {
+            for (wanted, verb) in [(Direction::Read, "reads"), (Direction::Write, "writes")] {
+                let meters = usage
+                    .topics
+                    .iter()
+                    .filter(|((_, direction), _)| *direction == wanted);
+                let rate: f64 = meters
+                    .map(|(_, meter)| meter.amount(seconds).per_second)
+                    .sum();
+                flows.extend((rate > 0.0).then(|| (rate, verb, client.identity())));
+            }
+        }
+        flows.sort_by(|one, other| other.0.total_cmp(&one.0));
+        let named = flows
+            .iter()
+            .take(NAMED_MAX)
+            .map(|(rate, verb, client)| format!("{client} {verb} {:.1} MB/s", rate / 1e6));
+        let others = (flows.len() > NAMED_MAX).then(|| format!("{} more", flows.len() - NAMED_MAX));
         let parts: Vec<_> = named.chain(others).collect();
         if parts.is_empty() {
             String::new()
