@@ -1,4 +1,4 @@
-//! The Kafka APIs. One file per API; [`TABLE`] is the only list, and [`admit`] the only way in.
+//! The Kafka APIs, one per file. [`TABLE`] is the only list of them, and every request enters through [`admit`].
 //!
 //! ```text
 //! header ─► authentication state ─► principal ─► ACLs loaded ─► decode ─► cluster-wide check ─► handler
@@ -218,7 +218,7 @@ pub(crate) trait Handler: 'static {
     ) -> impl Future<Output = Handled<<Self::Request as Request>::Response>> + Send;
 }
 
-/// What a handler returns.
+/// The result of a handler.
 pub(crate) enum Handled<R> {
     /// The response is complete.
     Now(Completed<R>),
@@ -232,10 +232,11 @@ impl<R> From<R> for Handled<R> {
     }
 }
 
-/// A response, with the memory that it takes until it is sent.
+/// A response, with the memory reservation that it holds until it is sent.
 pub(crate) struct Completed<R> {
     pub(crate) response: R,
-    /// For each records field in order: the file region that is sent in its place. May end early.
+    /// For each records field in order, the file region that is sent in its place. The list may be shorter than the
+    /// number of fields.
     pub(crate) regions: Vec<Option<FileRegion>>,
     /// The frame, if the handler has encoded it. `response` then only supplies the error codes.
     pub(crate) frame: Option<Result<Rope, EncodeError>>,
@@ -262,9 +263,9 @@ pub(crate) struct ConnectionInfo {
     /// Speeds up the authorization of repeated requests.
     pub(crate) allowed_topics: Mutex<AllowedTopics>,
     pub(crate) last_fetch: LastFetch,
-    /// Set once the node has lost contact with the controller, and steers clients to other brokers.
+    /// Set once the node has lost contact with the controller and has begun to steer this client to other brokers.
     pub(crate) steering: Mutex<Option<Box<Steering>>>,
-    /// The name of the listener it came in on.
+    /// The name of the listener that accepted the connection.
     pub(crate) listener: Arc<str>,
     /// The listener's security protocol.
     pub(crate) protocol: SecurityProtocol,
@@ -276,22 +277,23 @@ pub(crate) struct ConnectionInfo {
     pub(crate) software: OnceLock<(String, String)>,
     /// The client's identity: anonymous until TLS or SASL has authenticated it.
     pub(crate) principal: Mutex<Principal>,
-    /// Whether it logged in with a delegation token.
+    /// Whether the client logged in with a delegation token.
     pub(crate) has_token_login: Mutex<bool>,
-    /// Set by its first share session, and closes its sessions with it.
+    /// Set by the connection's first share session. Dropping it closes all share sessions of the connection.
     pub(crate) share: OnceLock<ShareConnection>,
-    /// Its entry in the list of clients; `None` for a request of the console.
+    /// The connection's entry in the list of clients; `None` for a request from the console.
     pub(crate) activity: Option<ClientActivity>,
 }
 
-/// What a handler is given besides the request.
+/// The context that a handler receives along with the request.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) node: Arc<Services>,
     pub(crate) connection: Arc<ConnectionInfo>,
     /// The connection's principal when the request was admitted.
     pub(crate) principal: Principal,
-    /// The groups whose ACLs have allowed a part of the request. Only an administrative request by a member collects them.
+    /// The user groups whose ACLs have allowed a part of the request. Collected only for administrative requests by a
+    /// member of a group.
     allowing_groups: Option<Arc<Mutex<BTreeSet<String>>>>,
     pub(crate) api_key: ApiKey,
     needs: Needs,
@@ -301,7 +303,7 @@ pub(crate) struct Context {
     pub(crate) client_id: Option<Str>,
     /// The size of the request body on the wire.
     pub(crate) body_bytes: usize,
-    /// The same with the header.
+    /// The size of the request on the wire, including the header.
     frame_bytes: usize,
     pub(crate) memory: Arc<RequestMemory>,
     /// `None` if no quota applies to the client.
@@ -320,7 +322,7 @@ impl RequestMemory {
         }
     }
 
-    /// Takes the reservation over.
+    /// Transfers the reservation to the caller.
     pub(crate) fn take(&self) -> Option<RequestReservation> {
         self.0.lock().take()
     }
@@ -333,7 +335,7 @@ pub(crate) enum Answer {
         reply: Reply,
         held: Option<Reservation>,
     },
-    /// Nothing: a Produce with acks=0.
+    /// No response is sent, because the request was a Produce with acks=0.
     Nothing,
 }
 
@@ -352,7 +354,7 @@ pub(crate) enum Refused {
     NoCluster,
     /// An administrative request cannot be authorized, because the ACLs here may be outdated.
     StaleAcls,
-    /// This node is cut off; the client should get its metadata from another broker.
+    /// This node is cut off from the controller; the client should get its metadata from another broker.
     CutOff,
     /// A Produce with acks=0 failed. Closing the connection makes the client refresh its metadata.
     FailedWithoutResponse,
@@ -444,7 +446,7 @@ pub(crate) async fn admit(
         }
         _ => return Err(Refused::Unsupported { api_key, version }),
     };
-    // Authentication state: TLS and SASL have set the principal.
+    // The TLS or SASL authentication has already set the principal.
     let principal = connection.principal.lock().clone();
     if api_key == ApiKey::Metadata && !node.knows_its_cluster().await {
         return Err(Refused::NoCluster);
@@ -503,7 +505,7 @@ async fn has_current_acls(node: &Arc<Broker>) -> bool {
     true
 }
 
-/// The quotas of a request. Without any quota in the cluster this is a single check.
+/// Finds the quotas that apply to a request. If the cluster has no quotas, this costs a single check.
 fn find_quota(
     node: &Broker,
     connection: &ConnectionInfo,
@@ -560,7 +562,8 @@ fn call<H: Handler>(
                 poll_fn(|cx| RequestQuota::timed(quota, || handling.as_mut().poll(cx))).await
             }
         };
-        // Enforced now and not with the response, which would let a whole pipeline of requests in.
+        // The quota is enforced now, because waiting for the response would admit a whole pipeline of requests in the
+        // meantime.
         if let Some((quota, connection)) = quota.zip(muted) {
             responder.throttle = quota.enforce(&connection.mute);
         }
@@ -575,7 +578,7 @@ fn ready(answer: Result<Answer, Refused>) -> PendingAnswer {
     Box::pin(std::future::ready(answer))
 }
 
-/// What is kept of a request until its response is complete.
+/// The state of a request that is kept until its response is complete.
 struct Responder {
     node: Arc<Services>,
     connection: Arc<ConnectionInfo>,
@@ -588,7 +591,7 @@ struct Responder {
 }
 
 impl Responder {
-    /// Starts the request's clock, and records it as its client's activity.
+    /// Starts timing the request, and records it in the client's activity.
     fn begin(context: &Context) -> Self {
         let started = context.node.env.clock.now();
         if let Some(activity) = &context.connection.activity {
@@ -614,8 +617,8 @@ impl Responder {
         }
     }
 
-    /// Accounts for the request, encodes the response and releases the request's memory. Every
-    /// response passes here, also a denial.
+    /// Accounts for the request, encodes the response and releases the request's memory. Every response goes through
+    /// this method, including denials.
     fn respond<R: Response + ThrottleTime>(
         self,
         mut completed: Completed<R>,

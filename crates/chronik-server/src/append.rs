@@ -32,7 +32,7 @@ pub(crate) async fn append_batch(
     };
     let Validated { batch, schemas } = validator.check(&request).await?;
     if let Some(used) = schemas {
-        // Boxed, so that the state of a request to another topic stays small.
+        // The validation is boxed, so that the future stays small for topics without schema validation.
         let topic = ValidatedTopic {
             id: request.topic,
             name: &partition.topic,
@@ -44,7 +44,7 @@ pub(crate) async fn append_batch(
     let now = node.env.clock.latest_wall();
     let disk = &node.disk_space;
     if let Some(refusal) = node.disk_refusal(&partition, batch.len(), now) {
-        // Tombstones are the only way to delete records of a compacted topic.
+        // Tombstones may use the disk reserve, because they are the only way to delete records of a compacted topic.
         let is_admitted = disk.admits_from_reserve(ReserveUse::Tombstones, batch.len())
             && Box::pin(validator.has_only_tombstones(batch.clone())).await;
         if !is_admitted {
@@ -53,8 +53,8 @@ pub(crate) async fn append_batch(
     }
     let instant = node.env.clock.now();
     let earlier_error = sequenced.and_then(|b| node.refusals.batches.error_before(&b, instant));
-    // If the log has the producer's state, it checks the sequence itself: the earlier batch may have reached another
-    // leader.
+    // Refuse a batch that follows a refused batch, unless the log has the producer's state. In that case the log checks
+    // the sequence itself, because the earlier batch may have reached another leader.
     if let (Some(code), Some(batch)) = (earlier_error, sequenced)
         && !partition.has_producer(batch.producer_id())
     {
@@ -93,7 +93,7 @@ pub(crate) async fn append_batch(
         })?;
     node.metrics.produced(append.appended.bytes);
     if has_grown {
-        // The request's own size does not bound what its rebuilt batches queue for the journal.
+        // Apply backpressure, because a rebuilt batch can queue more bytes for the journal than the request had.
         logs.wait_for_journal_space().await;
     }
     Ok(append)

@@ -1,6 +1,6 @@
 //! The parts of a node that request handlers share.
 //!
-//! Constructed once, in `node/construct.rs`; nothing in it is filled in later.
+//! The `Broker` is constructed once, in `node/construct.rs`; none of its fields is filled in later.
 
 pub(crate) mod authentication;
 mod authorization;
@@ -65,18 +65,18 @@ use crate::telemetry::log_levels::LogLevels;
 use crate::telemetry::log_once::LogOnce;
 use crate::telemetry::metrics::Metrics;
 
-/// The listener of the console's requests. A client listener cannot have this name.
+/// The listener name for the console's requests. A client listener cannot have this name.
 pub(crate) const CONSOLE_LISTENER: &str = "chronik.console";
 
 /// How long a request waits for an election, which saves the client a retry.
 const ELECTION_MAX: Duration = Duration::from_millis(1500);
 
-/// How long a client waits for a node that has just been started.
+/// How long a request waits for a newly started node to load the metadata.
 const FIRST_IMAGE_MAX: Duration = Duration::from_secs(2);
 
 const CUT_OFF_CONFIRMATION: Duration = Duration::from_secs(1);
 
-/// Several round trips to a controller in another region.
+/// The timeout of a slow read barrier, which allows several round trips to a controller in another region.
 const SLOW_READ_BARRIER_MAX: Duration = Duration::from_secs(2);
 
 /// Handles to the parts of a node, shared by its request handlers and background tasks.
@@ -90,7 +90,7 @@ pub(crate) struct Broker {
 
     // Limited resources.
     pub(crate) budgets: ClientBudgets,
-    /// The read bandwidth of consumers far behind the end of a log.
+    /// Throttles the reads of consumers that are far behind the end of a log.
     pub(crate) cold_reads: Arc<ColdReadThrottle>,
     pub(crate) data_dir: Arc<DataDir>,
     pub(crate) disk_space: Arc<DiskSpace>,
@@ -128,9 +128,9 @@ pub(crate) struct Broker {
 
 /// The addresses that a node advertises.
 pub(crate) struct Addresses {
-    /// For clients, one for each listener.
+    /// The addresses for clients, one for each listener.
     pub(crate) advertised: Vec<Endpoint>,
-    /// For other nodes, if the internal listener is open.
+    /// The address for other nodes, if the internal listener is open.
     pub(crate) internal: Option<Endpoint>,
 }
 
@@ -177,7 +177,7 @@ impl Broker {
         *self.broker_epoch.borrow()
     }
 
-    /// A partition with a replica on this node. For any other, the error names the leader.
+    /// Returns this node's replica of a partition. If the node has no replica, the error names the leader.
     pub(crate) fn partition(
         &self,
         topic: TopicId,
@@ -194,7 +194,7 @@ impl Broker {
         Err(PartitionError::NotLeader(CurrentLeader::of(told)))
     }
 
-    /// Why the disks of the leader or of its followers cannot take so many bytes, if they cannot.
+    /// Returns the reason for refusing a write of `bytes` if the leader or a follower lacks the disk space.
     pub(crate) fn disk_refusal(
         &self,
         partition: &Partition,
@@ -225,8 +225,8 @@ impl Broker {
     /// another node. It costs one request to the controller, or none if there is no controller.
     pub(crate) async fn wait_for_read_barrier(self: &Arc<Self>) -> bool {
         let node = Arc::clone(self);
-        // Spawned, because other requests share the barrier, and a connection does not poll its next request while it
-        // writes a response.
+        // The barrier runs in its own task, because other requests share it, and a connection does not poll its next
+        // request while it writes a response.
         let caught_up =
             chronik_io::task::spawn(
                 async move { node.read_barrier.join(node.apply_committed()).await },
@@ -235,8 +235,9 @@ impl Broker {
         caught_up.await.unwrap_or(false)
     }
 
-    /// Like [`Self::wait_for_read_barrier`], for a response that would be wrong with outdated metadata.
-    /// It waits longer for a distant controller, and a controller asks a majority whether it still leads.
+    /// Like [`Self::wait_for_read_barrier`], but for a response that would be wrong with outdated metadata. It waits
+    /// longer for a distant controller. If this node is the controller, it first confirms its leadership with a
+    /// majority.
     pub(crate) async fn confirm_metadata(self: &Arc<Self>) -> bool {
         let confirmed = self.quorum.confirm_own_leadership();
         if tokio::time::timeout(SLOW_READ_BARRIER_MAX, confirmed)
@@ -249,7 +250,7 @@ impl Broker {
             || tokio::time::timeout(SLOW_READ_BARRIER_MAX, self.apply_committed()).await == Ok(true)
     }
 
-    /// Waits until the image has every committed entry. False if no controller responds.
+    /// Waits until the image has every committed entry. Returns false if no controller responds.
     async fn apply_committed(&self) -> bool {
         let Some(last) = self.quorum.last_committed().await else {
             return false;
@@ -258,8 +259,8 @@ impl Broker {
         true
     }
 
-    /// Whether this node's image can be trusted, after a short wait. Until its directory has joined the cluster, the
-    /// image is empty or stale and may lack topics that exist.
+    /// Waits briefly until this node's image can be trusted, and returns whether it can. Until the node's data
+    /// directory is registered in the cluster, the image is empty or stale and may lack topics that exist.
     pub(crate) async fn knows_its_cluster(&self) -> bool {
         let (me, own) = (self.config.node_id, self.data_dir.directory_id);
         let mut images = self.image.clone();
@@ -271,8 +272,8 @@ impl Broker {
         matches!(known, Ok(Ok(_)))
     }
 
-    /// Waits for the elections in the requested topics whose leader has just disconnected. A client that got the old
-    /// leader would try it for a while before it refreshes its metadata.
+    /// Waits for the leader elections of the requested topics' partitions whose leader has just disconnected. A client
+    /// that was given the old leader would keep trying it for a while before it refreshes its metadata.
     pub(crate) async fn wait_for_leader_elections(
         &self,
         requested: impl Fn(&MetadataImage) -> Vec<&TopicImage>,
@@ -300,7 +301,7 @@ impl Broker {
         }
     }
 
-    /// Checks the feature level of a request whose records or messages older nodes cannot read.
+    /// Checks that the cluster has the feature level for a request whose records or messages older nodes cannot read.
     pub(crate) async fn wait_for_level(self: &Arc<Self>, capability: Capability) -> ItemResult<()> {
         if self.image().check_level(capability).is_err() {
             // The node may be starting, or the level was finalised through another node a moment ago.
@@ -319,7 +320,7 @@ impl Broker {
         self.submit_for(None, request, timeout_ms).await
     }
 
-    /// As [`Self::submit`], on a client's behalf. Handlers use `Context::submit`.
+    /// Like [`Self::submit`], but on a client's behalf. Handlers use `Context::submit`.
     pub(crate) async fn submit_for<R: TypedRequest>(
         &self,
         requester: Option<Requester>,
@@ -330,7 +331,8 @@ impl Broker {
         let done = async {
             // During startup, waiting here is faster than the client's retry.
             self.health.reached(Stage::Ready).await;
-            // An older controller could not decode the envelope.
+            // Omit the requester below this feature level, because an older controller could not decode the envelope
+            // that carries it.
             let requester = requester.filter(|_| self.image().has_level(ChronikVersion::Security));
             let (index, response) = self
                 .controller
@@ -339,7 +341,8 @@ impl Broker {
             let gets_no_metadata = async {
                 loop {
                     self.health.until_cut_off().await;
-                    // After an election the response can arrive before this node notices that it has a controller.
+                    // Check again after a pause, because after an election the response can arrive before this node
+                    // notices that it has a controller.
                     tokio::time::sleep(CUT_OFF_CONFIRMATION).await;
                     if self.health.cut_off_since().is_some() {
                         break;
@@ -349,7 +352,8 @@ impl Broker {
             tokio::select! {
                 biased;
                 () = self.published(index) => {}
-                // The change is committed all the same.
+                // This node is cut off and cannot apply the change, but the change is committed, so it is reported as a
+                // success.
                 () = gets_no_metadata => {}
             }
             Ok(R::response(response))
@@ -372,7 +376,7 @@ impl Broker {
         names: &[&str],
     ) -> Vec<String> {
         const TIMEOUT_MS: i32 = 5_000;
-        /// The limit of log lines per request.
+        /// The maximum number of log lines per request.
         const LINES_MAX: usize = 10;
         let topics = names.iter().map(|name| creatable(name, &self.config));
         let request = CreateTopics {
@@ -389,7 +393,7 @@ impl Broker {
         let created = results.iter().filter(|(_, result)| result.is_ok());
         let created = created.map(|(topic, _)| topic.clone()).collect();
         let refused = results.into_iter().filter_map(|(topic, result)| {
-            // Another client may have been faster.
+            // TOPIC_ALREADY_EXISTS is no failure, because another client may have created the topic first.
             let error = result.err()?;
             (error.code != ErrorCode::TopicAlreadyExists).then_some((topic, error))
         });
@@ -402,7 +406,7 @@ impl Broker {
         created
     }
 
-    /// The brokers with their addresses of a listener, by id.
+    /// The brokers and their addresses on a listener, ordered by id.
     pub(crate) fn brokers(&self, image: &MetadataImage, listener: &str) -> Vec<BrokerView> {
         let brokers = image.brokers();
         brokers
@@ -410,7 +414,7 @@ impl Broker {
             .collect()
     }
 
-    /// A broker's address on a listener. This node's own current address may not be registered yet.
+    /// A broker's address on a listener. For this node the local address is used, because it may not be registered yet.
     pub(crate) fn broker(
         &self,
         image: &MetadataImage,

@@ -1,4 +1,4 @@
-//! What each API needs from the ACLs, and the checks that handlers share.
+//! The ACL operations that each API requires, and the checks that handlers share.
 //!
 //! Every handler declares an [`Access`]. Admission applies a cluster-wide check before the handler
 //! runs. Topics and groups are checked one by one, with the declared operation, when the handler
@@ -22,7 +22,7 @@ pub(crate) type Denial<R> = fn(&Context, &R, ApiError) -> <R as Request>::Respon
 /// The checks of one API.
 pub(crate) struct Access<R: Request> {
     pub(super) needs: Needs,
-    /// Present exactly if `needs.cluster` is.
+    /// `Some` if and only if `needs.cluster` is `Some`.
     denial: Option<Denial<R>>,
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct Needs {
 }
 
 impl<R: Request> Access<R> {
-    /// No check: ApiVersions and the SASL exchange.
+    /// Requires no authorization. Used by ApiVersions and the SASL exchange.
     pub(crate) const OPEN: Self = {
         let mut access = Self::IN_HANDLER;
         access.needs.is_open = true;
@@ -81,7 +81,7 @@ impl<R: Request> Access<R> {
         self
     }
 
-    /// The response to a request that lacks the cluster-wide right.
+    /// Returns the error response if the client lacks the required permission on the cluster.
     pub(super) fn deny(&self, context: &Context, request: &R) -> Option<R::Response> {
         let (operation, denial) = self.needs.cluster.zip(self.denial)?;
         let code = context.authorize(operation, Resource::CLUSTER).err()?;
@@ -98,7 +98,7 @@ impl Needs {
     pub(super) fn is_administrative(self, api_key: ApiKey) -> bool {
         use AclOperation::{Alter, AlterConfigs, Create, Delete};
         let operation = self.cluster.or(self.groups).or(self.topics);
-        // RecoverQuorum is sent when there is no quorum to ask.
+        // RecoverQuorum is exempt, because it is sent when no quorum exists that could confirm the ACLs.
         matches!(
             api_key,
             ApiKey::CreateDelegationToken | ApiKey::WriteTxnMarkers
@@ -115,7 +115,7 @@ pub(super) enum TopicKey<'a> {
 }
 
 impl<'a> TopicKey<'a> {
-    /// For a request that has ids instead of names from some version on.
+    /// Selects the id or the name, for APIs whose newer versions identify topics by id.
     pub(super) const fn new(by_id: bool, name: &'a str, id: Uuid) -> Self {
         if by_id {
             Self::Id(id)
@@ -126,7 +126,7 @@ impl<'a> TopicKey<'a> {
 }
 
 impl Context {
-    /// The client behind the request.
+    /// The client that sent the request.
     pub(crate) fn caller(&self) -> Caller<'_> {
         Caller {
             principal: &self.principal,
@@ -135,7 +135,8 @@ impl Context {
         }
     }
 
-    /// Whether the client may perform an operation. For filters and alternatives: a denial is not logged.
+    /// Whether the client may perform an operation. A denial is not logged, so use this to filter results or to try one
+    /// of several sufficient permissions.
     pub(crate) fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
         self.note_allowing_group(operation, resource);
         self.node.may(self.caller(), operation, resource)
@@ -167,7 +168,7 @@ impl Context {
             .inspect_err(|_| self.note_denial(operation, resource))
     }
 
-    /// Resolves a topic on which the client has the API's operation.
+    /// Finds a topic, and checks that the client may perform the API's operation on it.
     pub(super) fn resolve_topic<'i>(
         &self,
         image: &'i MetadataImage,
@@ -194,8 +195,9 @@ impl Context {
         Ok(topic)
     }
 
-    /// Whether a topic that this node does not know may exist all the same: a node that starts, above all on a new
-    /// disk, has not read the metadata log yet. Told "unknown topic", a librdkafka consumer skips to the end of the log.
+    /// Whether this node's image may be missing topics that exist: a starting node, especially on a new disk, has not
+    /// read the metadata log yet. This matters because a librdkafka consumer that gets "unknown topic" skips to the end
+    /// of the log.
     pub(super) fn may_lack_topics(&self) -> bool {
         self.node.health.stage() < Stage::Ready
     }
@@ -209,7 +211,8 @@ impl Context {
         find(image, key).filter(|topic| self.may_describe_topic(topic.name.as_str()))
     }
 
-    /// Finds a topic that the client may delete, or make delete records, without logging a denial.
+    /// Finds a topic that the client may delete or reconfigure (a configuration change can delete records too). A
+    /// denial is not logged.
     pub(super) fn deletable_topic<'i>(
         &self,
         image: &'i MetadataImage,
@@ -222,7 +225,7 @@ impl Context {
         image.topic(name).filter(|_| may_delete)
     }
 
-    /// The partitions of a topic that the handler has authorized, for charging a quota.
+    /// The partition count of a topic that the handler has already authorized, used to charge a quota.
     pub(super) fn partition_count(&self, topic: &TopicRef) -> Option<usize> {
         let image = self.node.image();
         let topic = match topic {
@@ -241,7 +244,7 @@ impl Context {
         topics.filter(|topic| self.may_describe_topic(topic.name.as_str()))
     }
 
-    /// Whether the client may learn of a topic.
+    /// Whether the client has the Describe permission on a topic.
     pub(super) fn may_describe_topic(&self, name: &str) -> bool {
         self.may(AclOperation::Describe, Resource::topic(name))
     }
@@ -249,7 +252,7 @@ impl Context {
     /// Checks the API's operation on a topic that need not exist.
     pub(super) fn authorize_topic(&self, name: &str) -> Result<(), ErrorCode> {
         let operation = self.needs.topics.expect("the handler declares topics");
-        // Some rights on the cluster stand for a right on every topic.
+        // Some permissions on the cluster imply the permission on every topic.
         let on_cluster = match self.api_key {
             ApiKey::CreateTopics | ApiKey::DeleteTopics => Some(operation),
             ApiKey::OffsetForLeaderEpoch => Some(AclOperation::ClusterAction),
@@ -279,13 +282,13 @@ impl Context {
         allowed.map(|operation| 1 << operation.code()).sum()
     }
 
-    /// The ACLs that decisions are now made with; `None` if none applies to this client.
+    /// The ACLs that are currently in effect; `None` if this client is not subject to ACLs.
     pub(super) fn acls(&self) -> Option<Arc<Acls>> {
         let is_restricted = !self.node.is_unrestricted(&self.principal);
         is_restricted.then(|| Arc::clone(self.node.image().acls()))
     }
 
-    /// Returns once this node has other ACLs than `seen`; never for `None`.
+    /// Waits until this node's ACLs differ from `seen`. Never returns if `seen` is `None`.
     pub(super) async fn until_acls_differ(&self, seen: Option<&Arc<Acls>>) {
         if let Some(seen) = seen {
             let mut images = self.node.image.clone();

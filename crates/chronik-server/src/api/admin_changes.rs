@@ -1,7 +1,7 @@
 //! Submits a client's administrative change to the controller, and writes it to the audit log.
 //!
-//! A line names what was requested and how it ended. After REQUEST_TIMED_OUT or NOT_CONTROLLER the
-//! change may still have been applied. Of configurations only names are logged: a value may be a secret.
+//! Each audit line names the requested change and its outcome. After REQUEST_TIMED_OUT or NOT_CONTROLLER the change may
+//! still have been applied. Only the names of configurations are logged, because a value may be a secret.
 
 use std::collections::BTreeMap;
 
@@ -25,13 +25,14 @@ impl Context {
         if !self.is_audited() {
             return self.submit_unless_stranded(None, request, timeout_ms).await;
         }
-        // The change itself may end the connection, by deleting the client's user.
+        // The task is detached, because the change itself may close the connection by deleting the client's user.
         let (context, request) = (self.clone(), request.into_request());
         let submitted = async move { context.submit_audited(request, timeout_ms).await };
         task::detached(submitted).await.map(R::response)
     }
 
-    /// A change that is given up here leaves the controller's queue, so it is not applied long after the client's retry.
+    /// Submits a change, but fails with NOT_CONTROLLER if this node stays cut off. The abandoned change is removed from
+    /// the controller's queue, so that it is not applied long after the client's retry.
     async fn submit_unless_stranded<R: TypedRequest>(
         &self,
         requester: Option<Requester>,
@@ -104,7 +105,7 @@ impl Context {
         }
     }
 
-    /// The client, as the controller's log names it; `None` where changes are not audited.
+    /// The client as it appears in the controller's log; `None` if its changes are not audited.
     pub(super) fn requester(&self) -> Option<Requester> {
         self.is_audited().then(|| Requester {
             principal: self.principal.clone(),
@@ -120,12 +121,12 @@ impl Context {
 
 /// One line of the audit log.
 struct Change {
-    /// The key of its result, in a response that is not in the request's order.
+    /// The key that finds the change's result in a response whose order differs from the request's.
     key: String,
     text: String,
 }
 
-/// The changes that a request asks for; none if it only validates.
+/// Lists the changes in a request. A validate-only request has none.
 fn requested(request: &ControllerRequest) -> Vec<Change> {
     use ControllerRequest as Request;
     fn each<T>(items: &[T], change: impl Fn(&T) -> (String, String)) -> Vec<Change> {
@@ -172,7 +173,7 @@ fn requested(request: &ControllerRequest) -> Vec<Change> {
                 &change.user,
             )
         }),
-        // The handler audits it, with the token's id.
+        // The handler audits this request itself, so that the line can include the token's id.
         Request::AlterToken(_) => Vec::new(),
         Request::AlterClientQuotas(request) => each(&request.entries, |entry| {
             let changes = entry.changes.iter().map(|(key, value)| match value {
@@ -214,7 +215,7 @@ fn operated_topics(operation: &Operation) -> Vec<&str> {
     topics
 }
 
-/// An action that covers all topics unless it names some.
+/// Describes an action on the given topics, or on all topics if the list is empty.
 fn on_topics(action: &str, topics: &[&str]) -> String {
     match topics {
         [] => format!("{action} on all topics"),
@@ -238,7 +239,7 @@ impl Outcomes {
     }
 }
 
-/// The error of the whole request, or those of its items.
+/// Returns the errors of the individual items, or `Err` if the whole request failed.
 fn outcomes(response: &ControllerResponse) -> Result<Outcomes, ErrorCode> {
     use ControllerResponse as Response;
     fn failure<T>(result: &ItemResult<T>) -> Option<ErrorCode> {

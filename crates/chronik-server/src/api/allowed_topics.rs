@@ -1,8 +1,8 @@
-//! The topics that a connection was last allowed to use, so that a repeated request costs the same
-//! however many ACLs there are.
+//! Caches the topics that a connection was last allowed to use, so that the cost of a repeated request does not depend
+//! on the number of ACLs.
 //!
-//! The entries belong to one set of ACLs and one principal with its groups, and count for no other: nothing has to
-//! invalidate them. Denials are not remembered, because each is audited.
+//! The entries are valid only for one set of ACLs and one principal with its groups, so they need no explicit
+//! invalidation. Denials are not cached, because each one is audited.
 
 use std::sync::{Arc, Weak};
 
@@ -10,13 +10,14 @@ use chronik_controller::acl::Acls;
 use chronik_protocol::ApiKey;
 use chronik_types::{Groups, Principal, TopicId};
 
-/// With more topics than this in turn, some are checked against the ACLs every time.
+/// If a connection cycles through more topics than this, some are checked against the ACLs every time.
 const TOPICS_MAX: usize = 64;
-/// A check costs a search for each group. These entries take at most 80 KiB.
+/// The limit for a principal with groups. It is higher because an ACL check costs one search per group. These entries
+/// take at most 80 KiB.
 const TOPICS_WITH_GROUPS_MAX: usize = 4096;
 
-/// An API, its version and a topic. The rights of AddPartitionsToTxn depend on the version. A topic's
-/// id always stands for the same name.
+/// An API, its version and a topic. The version is included because the permissions that AddPartitionsToTxn needs
+/// depend on it. A topic id always maps to the same name.
 type Use = (ApiKey, i16, TopicId);
 
 /// Allocates nothing until a topic is inserted.
@@ -25,7 +26,7 @@ pub(crate) struct AllowedTopics {
     /// Weak, so that an idle connection keeps no old ACLs alive.
     acls: Weak<Acls>,
     principal: Option<Principal>,
-    /// Sorted.
+    /// Sorted, for binary search.
     uses: Vec<Use>,
 }
 
@@ -45,7 +46,7 @@ impl AllowedTopics {
             Groups::Known(_) | Groups::Unknown => TOPICS_WITH_GROUPS_MAX,
         };
         if let Err(at) = self.uses.binary_search(&allowed) {
-            // Dropping only the last entry keeps the others useful when many topics come in turn.
+            // Evicting only the last entry keeps the others useful when a client cycles through many topics.
             self.uses.truncate(limit - 1);
             self.uses.insert(at.min(limit - 1), allowed);
         }
@@ -81,7 +82,7 @@ mod tests {
         assert!(!allowed.contains(&acls, &alice, (ApiKey::Fetch, 9, produce(1).2)));
         assert!(!allowed.contains(&acls, &alice, (ApiKey::Produce, 8, produce(1).2)));
         assert!(!allowed.contains(&acls, &Principal::user("bob"), produce(1)));
-        // This is how an image changes its ACLs, here as their only owner.
+        // An image changes its ACLs through `Arc::make_mut`. Here the `Arc` has only one owner.
         Arc::make_mut(&mut acls);
         assert!(!allowed.contains(&acls, &alice, produce(1)));
         allowed.insert(&acls, &alice, produce(2));

@@ -1,5 +1,5 @@
-//! AlterConfigs: v0-v2. Replaces all configurations of a topic, broker, group or client metrics
-//! subscription: what the request does not name is removed.
+//! AlterConfigs: v0-v2. Replaces all configurations of a topic, broker, group or client metrics subscription.
+//! Configurations that the request omits are removed.
 //!
 //! Behaviour: see `config_changes`. Log levels cannot be replaced, only changed one by one.
 

@@ -1,8 +1,7 @@
-//! AlterPartitionReassignments: v0-v1. An operator gives partitions other replicas (KIP-455).
+//! AlterPartitionReassignments: v0-v1. Reassigns partitions to other replicas (KIP-455).
 //!
-//! Behaviour: answered once the change has begun; ListPartitionReassignments tells of it until it is done.
-//! Null replicas take it back.
-//! Version notes: v1 can forbid that a partition gets more replicas, or fewer (KIP-860).
+//! Behaviour: the response is sent once the reassignment has begun; ListPartitionReassignments lists it until it is
+//! done. A null replica list cancels it. Version notes: v1 can forbid a change of the replication factor (KIP-860).
 
 use std::ops::RangeInclusive;
 
@@ -94,7 +93,7 @@ fn respond(
     }
 }
 
-/// Every partition that was asked for has the error of them all.
+/// Gives every requested partition of the topic the request's top-level error.
 fn failed(topic: &ReassignableTopic, code: ErrorCode) -> ReassignableTopicResponse {
     let partitions = topic.partitions.iter();
     let partitions = partitions.map(|partition| ReassignablePartitionResponse {

@@ -1,7 +1,7 @@
 //! AlterReplicaLogDirs: v1-v2. Moves replicas to another data directory of this node (KIP-113).
 //!
-//! Behaviour: there is one, and what lies here is in it already; every other path is unknown. A partition
-//! that only other nodes have is not remembered for later, as there is nothing to choose.
+//! Behaviour: a node has one data directory, so its replicas are already there; every other path is unknown. For a
+//! partition that only other nodes host, the requested directory is not remembered, because there is only one choice.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -41,7 +41,7 @@ impl Handler for AlterReplicaLogDirs {
     }
 }
 
-/// `check` gives the error code of a directory, a topic and a partition.
+/// Builds the response. `check` returns the error code for a directory, topic and partition.
 fn respond(
     request: &AlterReplicaLogDirsRequest,
     check: impl Fn(&str, &str, PartitionId) -> ErrorCode,
@@ -73,7 +73,7 @@ fn respond(
     }
 }
 
-/// Whether a replica lies here.
+/// Returns `ErrorCode::None` if this node hosts an online replica of the partition, and otherwise the reason.
 fn find(context: &Context, topic: &str, partition: PartitionId) -> ErrorCode {
     let image = context.node.image();
     let Some(topic) = image.topic(topic) else {

@@ -1,11 +1,11 @@
-//! ApiVersions: v0-v5. What this node serves, made from the handlers' own table.
+//! ApiVersions: v0-v5. The APIs and versions that this node serves, taken from the table of handlers.
 //!
-//! Behaviour: an unknown version is answered in v0 with UNSUPPORTED_VERSION and the entry of
-//! ApiVersions itself, so that the client can come down (KIP-511). Produce is advertised from 0
-//! though 0 to 2 are refused: librdkafka up to 2.11.0 otherwise sends uncompressed (KAFKA-18659).
-//! Version notes: v3 names the client's software (KIP-511) and tells features (KIP-584); below v4
-//! features with minimum 0 are left out (KAFKA-17011); v5 the client names the cluster and node that it
-//! expects at this address, and bootstraps again if they differ (KIP-1242).
+//! Behaviour: an unknown version gets a v0 response with UNSUPPORTED_VERSION and the version range of ApiVersions
+//! itself, so that the client can retry with a lower version (KIP-511). Produce is advertised from v0 although v0 to v2
+//! are refused, because librdkafka up to 2.11.0 otherwise sends uncompressed batches (KAFKA-18659). Version notes: v3
+//! names the client's software (KIP-511) and lists features (KIP-584); below v4 features with minimum 0 are left out
+//! (KAFKA-17011); in v5 the client names the cluster and node that it expects at this address, and bootstraps again if
+//! they differ (KIP-1242).
 
 use std::ops::RangeInclusive;
 
@@ -48,7 +48,8 @@ impl Handler for ApiVersions {
             .filter(|feature| context.version >= 4 || feature.min > 0);
         let mut api_keys = api_keys();
         if context.node.client_metrics.subscriptions(&image).is_empty() {
-            // As Kafka without a receiver. Otherwise every librdkafka client logs a line about its instance id.
+            // Hide the telemetry APIs, as Kafka does when it has no metrics receiver. Otherwise every librdkafka client
+            // logs a line about its instance id.
             let telemetry = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
             api_keys.retain(|api| telemetry.iter().all(|key| key.code() != api.api_key));
         }
@@ -116,14 +117,14 @@ fn api_keys() -> Vec<ApiVersion> {
         .collect()
 }
 
-/// Kafka's rule: letters, digits, and `.` or `-` inside.
+/// Kafka's rule for a software name or version: letters and digits, with `.` or `-` allowed except at either end.
 fn is_software(text: &str) -> bool {
     let inner = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'-');
     let edge = |c: Option<u8>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     edge(text.bytes().next()) && edge(text.bytes().last()) && text.bytes().all(inner)
 }
 
-/// The answer to a version we do not know: readable by every client.
+/// Responds to an unsupported version in v0, which every client can read.
 pub(super) fn unsupported(correlation_id: i32) -> Result<Answer, Refused> {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

@@ -1,4 +1,4 @@
-//! Notes what a client writes and reads, and what it does wrong.
+//! Records which topics a client writes and reads, and which mistakes it makes.
 
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_findings::Subject;
@@ -12,11 +12,11 @@ use crate::replica::error_code::Failure;
 use crate::replica::validator::Rejected;
 use crate::telemetry::clients::Direction;
 
-/// A younger record is not compared with its topic's retention.
+/// A record that is younger than this is not compared with its topic's retention.
 const FRESH_MS: i64 = 60_000;
 
 impl ConnectionInfo {
-    /// The client has failed before its login.
+    /// Records a fault of a client that failed before it logged in.
     pub(crate) fn note_mismatch(&self, fault: Fault, reason: &str) {
         if let Some(activity) = &self.activity {
             activity.note_fault(
@@ -49,7 +49,7 @@ impl Context {
         }
     }
 
-    /// Only for the requests without which an application cannot work.
+    /// Records an ACL denial, but only for requests without which an application cannot work.
     #[cold]
     pub(super) fn note_denial(&self, operation: AclOperation, resource: Resource<'_>) {
         use chronik_protocol::ApiKey::{
@@ -145,7 +145,8 @@ impl Context {
             Rejected::TooLarge { size, max } => {
                 format!("a batch had {size} bytes, and max.message.bytes is {max}")
             }
-            // The reason for an invalid record may quote it, and those who see findings need not have Read.
+            // The reason for an invalid record may quote the record, and users who can see findings may lack Read on
+            // the topic.
             _ if fault == Fault::InvalidRecords && self.node.config.authorizer.is_some() => {
                 code.name().to_owned()
             }

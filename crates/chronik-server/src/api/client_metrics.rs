@@ -34,7 +34,7 @@ impl Handler for GetTelemetrySubscriptions {
         let subscription = metrics.subscriptions(&node.image()).of(&client);
         let response = match metrics.subscribe(node.env.clock.now(), &client, &subscription) {
             Ok(()) => GetTelemetrySubscriptionsResponse {
-                // The Java client rejects a zero id, also if it has sent its own.
+                // The Java client rejects a zero id, even if it has sent its own id.
                 client_instance_id: instance_id,
                 subscription_id: subscription.id,
                 push_interval_ms: subscription.interval.as_millis() as i32,

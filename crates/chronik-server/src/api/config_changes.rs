@@ -1,7 +1,7 @@
-//! What AlterConfigs and IncrementalAlterConfigs share: resources are judged and answered one by
-//! one, in the request's order; a resource that comes twice is refused wherever it stands.
+//! The code that AlterConfigs and IncrementalAlterConfigs share. Each resource is validated separately and gets its own
+//! result, in the request's order. Every occurrence of a duplicate resource is refused.
 //!
-//! What is in the metadata log is decided by the controller; log levels are this process's own.
+//! The controller decides changes to configurations in the metadata log. Log levels are local to this process.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,19 +18,20 @@ use super::Context;
 use super::config_resource::invalid;
 use crate::telemetry::log_levels::{LevelChange, LogLevel};
 
-/// The client's own timeout governs; this is what Kafka's clients use.
+/// These requests have no timeout field, so the client's own timeout applies. This value is the one that Kafka's
+/// clients use.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// What one resource of a request asks for, judged as far as this node can.
+/// The requested change of one resource, validated as far as this node can.
 pub(super) enum Change {
     Stored(ConfigAlteration),
     Loggers(Vec<LevelChange>),
 }
 
-/// The type and name of a resource as they came.
+/// The type and name of a resource as the request gave them.
 pub(super) type ResourceKey = (i8, Str);
 
-/// The places that a request names more than once.
+/// Returns the resources that a request names more than once.
 pub(super) fn twice(places: impl Iterator<Item = ResourceKey>) -> BTreeSet<ResourceKey> {
     let mut seen = BTreeSet::new();
     places
@@ -42,7 +43,7 @@ pub(super) fn refused_twice() -> ApiError {
     invalid("Each resource must appear at most once.")
 }
 
-/// Carries out what is legal; the outcome of each, in order.
+/// Applies the valid changes, and returns the outcome of each change in order.
 pub(super) async fn carry_out(
     context: &Context,
     mut changes: Vec<Result<Change, ApiError>>,
@@ -104,7 +105,7 @@ pub(super) async fn carry_out(
             .unwrap_or_else(|| Err(ApiError::bare(ErrorCode::UnknownServerError))),
         Ok(Change::Loggers(levels)) => {
             if !validate_only {
-                // Before the change, which may silence the audit log.
+                // Audit first, because the change may silence the audit log.
                 for (logger, level) in &levels {
                     let level = level.map_or("its default", LogLevel::name);
                     context.audit_change(&format!("set logger {logger} to {level}"), Ok(()));
@@ -117,7 +118,7 @@ pub(super) async fn carry_out(
     changes.into_iter().map(outcome).collect()
 }
 
-/// The topic whose evicted records this deletes.
+/// Returns the topic for which the change turns tiering off, which deletes its evicted records.
 fn untiered_topic(
     context: &Context,
     image: &MetadataImage,
@@ -157,7 +158,7 @@ fn check_table(context: &Context, alteration: &ConfigAlteration) -> Result<(), A
     changed.try_for_each(|(name, value)| authorize_table(context, topic.as_str(), name, value))
 }
 
-/// A table shows the records to whoever can read its store, so starting one needs Read on the topic.
+/// A table exposes the records to every user who can read its store, so starting a table needs Read on the topic.
 pub(super) fn authorize_table(
     context: &Context,
     topic: &str,
@@ -195,7 +196,8 @@ async fn check_payload_subjects(
         Some(_) => None,
         None => stored(name).filter(|_| !alteration.replace),
     };
-    // Other changes of the topic stay possible, whatever its schemas are.
+    // Check only if a validation setting changes, so that other changes to the topic stay possible whatever its schemas
+    // are.
     if schema_validation::NAMES
         .iter()
         .all(|name| config(name) == stored(name))
@@ -217,8 +219,8 @@ fn turns_on_validation(alteration: &ConfigAlteration) -> bool {
     matches!(alteration.resource, ConfigResource::Topic(_)) && alteration.ops.iter().any(turns_on)
 }
 
-/// Refuses a broker configuration that seems to restrict access, but that no node would apply, and
-/// the topic configuration that only the cluster sets.
+/// Refuses a broker configuration that appears to restrict access but that no node would apply. Also refuses the topic
+/// configuration that only the cluster may set.
 fn check_restrictions(
     image: &MetadataImage,
     alteration: &ConfigAlteration,

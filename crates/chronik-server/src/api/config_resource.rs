@@ -1,4 +1,4 @@
-//! What the types and names of resources in config requests mean.
+//! Maps the resource types and names in config requests to resources.
 
 use chronik_controller::acl::{self, AclOperation};
 use chronik_controller::{ApiError, ConfigResource};
@@ -14,10 +14,10 @@ pub(super) const BROKER_LOGGER: i8 = 8;
 pub(super) const CLIENT_METRICS: i8 = 16;
 pub(super) const GROUP: i8 = 32;
 
-/// A resource that is served.
+/// A resource whose configurations this node serves.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Resource {
-    /// One whose configurations are in the metadata log.
+    /// A resource whose configurations are in the metadata log.
     Stored(ConfigResource),
     /// This node's log levels.
     Loggers,
@@ -42,8 +42,7 @@ pub(super) fn authorize(
     context.authorize(operation, resource).map_err(denial_error)
 }
 
-/// The resource to change that a type and a name mean on the node `own`, to which the request
-/// came.
+/// Resolves the type and name of a resource to be changed. `own` is the node that received the request.
 pub(super) fn resource(kind: i8, name: &str, own: NodeId) -> Result<Resource, ApiError> {
     match (kind, name) {
         (TOPIC, "") => Err(invalid("Default topic resources are not allowed.")),
@@ -70,7 +69,7 @@ pub(super) fn resource(kind: i8, name: &str, own: NodeId) -> Result<Resource, Ap
     }
 }
 
-/// The resource to describe, as [`resource`]; Kafka refuses in other words here.
+/// Like [`resource`], but for DescribeConfigs, for which Kafka has different error messages.
 pub(super) fn described(kind: i8, name: &str, own: NodeId) -> Result<Resource, ApiError> {
     let refused =
         |rest: &str| format!("Unexpected broker id, expected {own}{rest} received {name}");
@@ -95,7 +94,7 @@ pub(super) fn described(kind: i8, name: &str, own: NodeId) -> Result<Resource, A
     }
 }
 
-/// A broker's own things are asked of that broker.
+/// Checks that `name` is this node's id, because a request about one broker must be sent to that broker.
 fn own_id(what: &str, name: &str, own: NodeId, refused: String) -> Result<(), ApiError> {
     match name.parse::<i32>() {
         Err(_) => Err(invalid(format!(

@@ -1,8 +1,8 @@
 //! CreateTopics: v2-v7.
 //!
-//! Behaviour: the controller decides topic by topic; the answer comes once every topic created
-//! here is known to this node with its leaders.
-//! Version notes: v5 returns partitions, replication factor and configurations; v7 the topic id.
+//! Behaviour: the controller decides each topic separately. The response is sent once this node's image has every
+//! created topic with its leaders. Version notes: v5 returns partitions, replication factor and configurations; v7 the
+//! topic id.
 
 use std::ops::RangeInclusive;
 
@@ -91,7 +91,7 @@ impl Handler for CreateTopics {
 /// The result of each topic, by name.
 type Results<T> = Vec<(String, ItemResult<T>)>;
 
-/// The items whose topic the client may change, and the results of the others.
+/// Splits the items into those whose topic the client may change and the error results of the others.
 pub(super) fn split_denied<'a, I, T>(
     context: &Context,
     items: &'a [I],
@@ -107,7 +107,7 @@ pub(super) fn split_denied<'a, I, T>(
     (allowed, denied)
 }
 
-/// The same failure for every item, because none was decided.
+/// Gives every item the same error, for a request that failed as a whole.
 pub(super) fn all_failed<'a, T>(
     names: impl Iterator<Item = &'a Str>,
     error: &ApiError,
@@ -182,14 +182,14 @@ fn respond(
             error_message: message(error.message),
             num_partitions: -1,
             replication_factor: -1,
-            // Kafka sends an empty list to versions that have it.
+            // Kafka sends an empty list in the versions that have this field.
             configs: Some(Vec::new()),
             ..CreatableTopicResult::default()
         },
     }
 }
 
-/// Every configuration of the new topic, as DescribeConfigs would tell it.
+/// Every configuration of the new topic, as DescribeConfigs would return it.
 fn configs(context: &Context, name: &str, created: &CreatedTopic) -> Vec<CreatableTopicConfigs> {
     let Ok(topic) = TopicName::new(name) else {
         return Vec::new();

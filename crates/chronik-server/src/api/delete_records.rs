@@ -1,11 +1,12 @@
-//! DeleteRecords: v0-v2. Moves a partition's log start; -1 means the high watermark.
+//! DeleteRecords: v0-v2. Advances a partition's log start offset; -1 means the high watermark.
 //!
-//! Behaviour: success says that the records are gone, here durably and on all live replicas, however
-//! often it is asked; whole segments are deleted later, by retention. All partitions begin at once, so
-//! that a slow replica of one keeps no other waiting. The request's timeout ends the waiting and not the
-//! deletion. Refused for internal topics, and where `cleanup.policy` is to compact and not to delete:
-//! what a compacted topic holds is for its keys to say. An importing topic keeps what its source has.
-//! A tiered partition also waits until every later leader sees a manifest without the records.
+//! Behaviour: success means that the records are deleted durably on this node and are gone from all live replicas, even
+//! if the request is a retry. Retention deletes whole segments later. The deletion starts on all partitions at once, so
+//! that a slow replica of one partition does not delay the others. The request's timeout ends the wait but not the
+//! deletion. The request is refused for internal topics, and if `cleanup.policy` has `compact` without `delete`,
+//! because the keys alone decide what a compacted topic keeps. It is also refused for an importing topic, which must
+//! keep what its source has. A tiered partition also waits until every later leader is sure to see a manifest without
+//! the records.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -33,8 +34,8 @@ use crate::replica::partition::Partition;
 use crate::tables::Deletions;
 
 const HIGH_WATERMARK: i64 = -1;
-/// This node's own sync may take so long, however short the request's timeout is: a client may give
-/// none, and is told by Kafka of success where there is only one replica.
+/// The minimum time allowed for this node's own sync, however short the request's timeout is. A client may give no
+/// timeout, and Kafka then still reports success for a partition with one replica.
 const OWN_SYNC_MIN: Duration = Duration::from_secs(5);
 
 pub(super) struct DeleteRecords;
@@ -118,7 +119,7 @@ impl Handler for DeleteRecords {
 /// A partition as the client names it.
 type NamedPartition = (Str, i32);
 
-/// What is asked of each partition: of one that is named twice the last offset counts, as in Kafka.
+/// Returns the requested offset of each partition. If a partition is named twice, the last offset counts, as in Kafka.
 fn by_partition(topics: Vec<DeleteRecordsTopic>) -> BTreeMap<NamedPartition, i64> {
     let partitions = topics.into_iter().flat_map(|topic| {
         let name = topic.name;
@@ -128,18 +129,18 @@ fn by_partition(topics: Vec<DeleteRecordsTopic>) -> BTreeMap<NamedPartition, i64
     partitions.collect_btree()
 }
 
-/// Records that are gone here, but perhaps not durably, and not everywhere.
+/// A deletion that has taken effect on this node, but may not yet be durable or replicated.
 struct Deletion {
     partition: Arc<Partition>,
     start: Offset,
-    /// Whether there were any.
+    /// Whether the log start offset moved, that is, whether any records were deleted.
     has_moved: bool,
 }
 
-/// What has become of a partition so far.
+/// A partition with its started deletion, or with the error that prevented it.
 type Begun = (NamedPartition, Result<Deletion, ErrorCode>);
 
-/// The partition and its new start, if the deletion is allowed.
+/// Returns the partition and its new log start offset, if the deletion is allowed.
 fn check(
     context: &Context,
     image: &MetadataImage,
@@ -168,7 +169,7 @@ fn check(
     Ok((partition, start))
 }
 
-/// Moves a partition's start, and waits for nothing.
+/// Advances a partition's log start offset, without waiting for the disk or the followers.
 fn begin(
     context: &Context,
     partition: Arc<Partition>,
@@ -190,8 +191,8 @@ fn begin(
     })
 }
 
-/// Whether what was begun, now or by an earlier request, is durable here before the deadline. The log
-/// tells of it when it is, in one line for all partitions.
+/// Syncs the deletions that this or an earlier request started, and returns whether they became durable on this node
+/// before the deadline. Once they are durable, one line is logged for all partitions.
 async fn synced(context: &Context, begun: &[Begun], deadline: Instant) -> bool {
     if begun.iter().all(|(_, deletion)| deletion.is_err()) {
         return true;
@@ -199,7 +200,8 @@ async fn synced(context: &Context, begun: &[Begun], deadline: Instant) -> bool {
     let (topics, partitions) = moved(begun);
     let (node, peer) = (&context.node, context.connection.peer);
     let (replicas, client) = (Arc::clone(&node.replicas), context.client_id.clone());
-    // While the disk hangs, requests that are answered but not done stay within the budget.
+    // The sync task keeps the request's reservation, so that timed-out requests still count against the memory budget
+    // while the disk hangs.
     let memory = Arc::clone(&context.memory);
     let syncing = task::spawn_owner(&node.env.exit, "DeleteRecords sync", async move {
         replicas.logs().flush().await;
@@ -215,7 +217,8 @@ async fn synced(context: &Context, begun: &[Begun], deadline: Instant) -> bool {
     }
 }
 
-/// The topics that had records to delete, as a line names them, and in how many partitions.
+/// Returns the names of the topics that had records to delete, formatted for a log line, and the number of affected
+/// partitions.
 fn moved(begun: &[Begun]) -> (String, usize) {
     let mut topics = Vec::new();
     for ((topic, _), deletion) in begun {
@@ -228,14 +231,14 @@ fn moved(begun: &[Begun]) -> (String, usize) {
     (names(&topics), partitions)
 }
 
-/// Waits for the other replicas; gives the partition's low watermark.
+/// Waits for the other replicas, and returns the partition's low watermark.
 async fn finish(
     context: &Context,
     deletion: &Deletion,
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
     tokio::select! {
-        // What is done by now is no timeout, however short it was.
+        // Poll the deletion first, so that a finished deletion succeeds even if the deadline has passed.
         biased;
         deleted = deletion.partition.deleted_everywhere(deletion.start) => deleted,
         () = context.node.env.clock.sleep_until(deadline) => Err(ErrorCode::RequestTimedOut),

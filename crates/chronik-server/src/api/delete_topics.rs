@@ -55,7 +55,7 @@ impl Handler for DeleteTopics {
     }
 }
 
-/// The topic meant, or why it is not clear which.
+/// Returns the topic that an entry identifies, or an error unless it has exactly one of name and id.
 fn read(topic: &DeleteTopicState) -> Result<TopicRef, &'static str> {
     match (&topic.name, topic.topic_id.is_zero()) {
         (Some(name), true) => Ok(TopicRef::Name(name.to_string())),
@@ -65,7 +65,7 @@ fn read(topic: &DeleteTopicState) -> Result<TopicRef, &'static str> {
     }
 }
 
-/// DELETE on the cluster, or DESCRIBE and DELETE on the topic.
+/// Requires DELETE on the cluster, or DESCRIBE and DELETE on the topic.
 fn authorize(context: &Context, topic: &TopicRef) -> Result<(), ErrorCode> {
     if context.may(AclOperation::Delete, Resource::CLUSTER) {
         return Ok(());
@@ -148,7 +148,7 @@ fn respond(
         }
     }
     if context.version < 6 {
-        // The name is not nullable there; ids cannot have been asked for.
+        // Before v6 the name is not nullable, and a request cannot contain ids.
         response.name.get_or_insert_with(Default::default);
     }
     response

@@ -1,9 +1,9 @@
-//! DescribeConfigs: v1-v4. Configurations of topics, this broker, all brokers, groups and client
-//! metrics, and this node's log levels, with where they come from.
+//! DescribeConfigs: v1-v4. Returns the configurations of topics, this broker, all brokers, groups and client metrics,
+//! and this node's log levels, each with its source.
 //!
-//! Behaviour: a sensitive value is never shown, and what is in no table counts as sensitive. A
-//! large response is charged to the memory budget; resources that do not fit get INVALID_REQUEST.
-//! Version notes: v1 synonyms; v3 types and documentation.
+//! Behaviour: a sensitive value is never shown, and an unknown configuration counts as sensitive. A large response is
+//! charged to the memory budget; resources that do not fit get INVALID_REQUEST. Version notes: v1 synonyms; v3 types
+//! and documentation.
 
 mod entries;
 mod frame;
@@ -30,7 +30,7 @@ use super::{Access, Completed, Context, Handled, Handler, message};
 
 /// A response up to this size is built without waiting for the memory budget.
 const SMALL_RESPONSE_BYTES: usize = 256 << 10;
-/// Results on the wire. A frame holds twice as much.
+/// The limit for the encoded results, which is half of the largest possible frame.
 const WIRE_BYTES_MAX: usize = 1 << 30;
 
 pub(super) struct DescribeConfigs;
@@ -59,7 +59,7 @@ impl Handler for DescribeConfigs {
             if results.is_complete() {
                 break;
             }
-            // Starts again, because a request must hold nothing while it waits for the pool.
+            // Discard the results and start again, because a request must hold no memory while it waits for the budget.
             results = Results::new(&context, &entries, &request.resources);
             drop(held.take());
             let reserved = budget.reserve_reported(bytes, env, WaitCause::ResponseMemory);
@@ -149,7 +149,8 @@ impl<'a> Results<'a> {
         }
     }
 
-    /// Only the first refusal has a message, so that the refusals are no larger than the request.
+    /// Fails the remaining resources. Only the first error has a message, so that the errors are no larger than the
+    /// request.
     fn refuse_rest(&mut self) {
         let mut first = Some(invalid(
             "The response exceeds the broker's memory budget; describe fewer resources per request.",
@@ -213,7 +214,7 @@ fn result(asked: &DescribeConfigsResource, found: Found) -> DescribeConfigsResul
         Ok(configs) => result.configs = configs,
         Err(error) => {
             result.error_code = error.code.code();
-            // Kafka's is empty, not null, where there is nothing to say.
+            // If there is no message, Kafka sends an empty string instead of null.
             result.error_message = message(error.message).or(result.error_message);
         }
     }

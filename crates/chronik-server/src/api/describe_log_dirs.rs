@@ -1,8 +1,8 @@
 //! DescribeLogDirs: v1-v5. The data directory, its filesystem and the size of each partition.
 //!
-//! Behaviour: usable bytes are those above the reserve, so that 0 means that produce is refused.
-//! Version notes: v3 top-level error; v4 total and usable bytes (KIP-827); v5 cordoned.
-//! Who asks by a tag of ours also gets what compaction and retention did and will do.
+//! Behaviour: the usable bytes exclude the disk reserve, so 0 means that Produce requests are refused. Version notes:
+//! v3 top-level error; v4 total and usable bytes (KIP-827); v5 cordoned. A client that sets a Chronik tagged field also
+//! gets the past and upcoming work of compaction and retention.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -73,7 +73,7 @@ impl Handler for DescribeLogDirs {
     }
 }
 
-/// Those that this node holds, each once.
+/// Returns the requested partitions that this node hosts, without duplicates.
 fn requested_partitions(node: &Broker, request: &DescribeLogDirsRequest) -> Vec<Arc<Partition>> {
     let Some(topics) = &request.topics else {
         return node.replicas.all();

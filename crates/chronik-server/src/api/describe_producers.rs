@@ -30,7 +30,7 @@ impl Handler for DescribeProducers {
         context: Context,
         request: DescribeProducersRequest,
     ) -> Handled<DescribeProducersResponse> {
-        // A partition may have a million producers.
+        // Runs on a blocking thread, because a partition may have a million producers.
         task::blocking(move || describe(&context, request))
             .await
             .into()

@@ -1,10 +1,10 @@
-//! DescribeQuorum: v0-v2. Who has the metadata log, and how far each is (KIP-595, KIP-836).
+//! DescribeQuorum: v0-v2. The replicas of the metadata log and their progress (KIP-595, KIP-836).
 //!
-//! Behaviour: answered with what the leader of the metadata log knows, whichever node is asked;
-//! NOT_LEADER_OR_FOLLOWER while nobody leads. The only partition is that of the log itself; any other,
-//! or more than one, makes all of them unknown, as in Kafka. Voters are listed before observers.
-//! Version notes: v1 times of the last fetch and of being caught up; v2 directory ids, addresses and
-//! messages (KIP-853). A client of ours may ask in v2 how current the image of the asked node is.
+//! Behaviour: every node responds with the view of the metadata log's leader, or with NOT_LEADER_OR_FOLLOWER while
+//! there is no leader. The only valid partition is the metadata log itself. If a request names any other partition, or
+//! more than one, all of them are reported as unknown, as in Kafka. Voters are listed before observers. Version notes:
+//! v1 the last fetch and last caught-up timestamps; v2 directory ids, addresses and messages (KIP-853). In v2 a Chronik
+//! client may also request how current the receiving node's image is.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -29,7 +29,7 @@ use crate::telemetry::stalls::Stall;
 
 /// Kafka's name of the metadata log; its only partition is 0.
 const TOPIC: &str = "__cluster_metadata";
-/// What the addresses of nodes for nodes are called.
+/// The listener name that is reported for the inter-node addresses.
 const LISTENER: &str = "INTERNAL";
 
 pub(super) struct DescribeQuorum;
@@ -54,7 +54,8 @@ impl Handler for DescribeQuorum {
         let mut response = if asks_for_the_log(&request) {
             match node.quorum.describe().await {
                 Some(mut quorum) => {
-                    // A removed node stays a learner for a moment, only to learn of its removal.
+                    // A removed node is hidden: it stays a Raft learner for a moment only so that it receives the
+                    // record of its removal.
                     let image = node.image();
                     quorum.replicas.retain(|replica| {
                         !image.is_removed(replica.member.node_id, replica.member.directory_id)
@@ -158,7 +159,7 @@ fn state(replica: &QuorumReplica, now: Timestamp) -> ReplicaState {
     }
 }
 
-/// Before v2 nobody could ask for these.
+/// Clears the directory ids and node addresses, which versions before v2 do not have.
 fn leave_out_directories(response: &mut DescribeQuorumResponse) {
     response.nodes.clear();
     let topics = response.topics.iter_mut();
@@ -170,7 +171,8 @@ fn leave_out_directories(response: &mut DescribeQuorumResponse) {
     }
 }
 
-/// Where nodes listen for nodes, each once: a node with a new directory is there twice for a while.
+/// Lists each node's inter-node address once. After a node gets a new directory, the quorum has two entries for it for
+/// a while.
 fn nodes(quorum: &Quorum) -> Vec<Node> {
     let replicas = quorum.replicas.iter();
     let known: BTreeMap<i32, Listener> = replicas
@@ -191,7 +193,7 @@ fn nodes(quorum: &Quorum) -> Vec<Node> {
     known.into_iter().map(node).collect()
 }
 
-/// Only those of topics that the client may describe.
+/// Lists the stalled partitions of the topics that the client may describe.
 fn stalled_partitions(context: &Context) -> Vec<StalledPartition> {
     let image = context.node.image();
     let stalled = context.node.cluster_health.stalled_partitions().into_iter();
@@ -239,8 +241,8 @@ fn image_of(node: &Broker) -> NodeImage {
     }
 }
 
-/// The nodes that vote or will: those that an operator has added, and those in this node's
-/// `chronik.voters`, which offer their vote unless an operator has decided otherwise.
+/// The current and future voters: the nodes that an operator has added, and the nodes in this node's `chronik.voters`,
+/// which become voters unless an operator has decided otherwise.
 fn intended_voters(node: &Broker) -> Vec<i32> {
     let (image, config) = (node.image(), &node.config);
     let has_offers = config.join.is_empty() && image.has_level(ChronikVersion::Operations);

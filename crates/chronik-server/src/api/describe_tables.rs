@@ -1,7 +1,8 @@
-//! DescribeTables: v0, Chronik's own. The topics that are tables, and the state of those that this node writes.
+//! DescribeTables: v0, Chronik's own. Lists the topics that are tables, and the state of the tables that this node
+//! writes.
 //!
-//! Behaviour: it leaves out the topics that the client may not describe. The store's URL needs one visible table,
-//! or Describe on the cluster. `CommitNow` and the names of columns are for the tables that the client may read.
+//! Behaviour: topics that the client may not describe are left out. The store's URL is returned only if the client can
+//! see a table or has Describe on the cluster. `CommitNow` and the column names need Read on the table's topic.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

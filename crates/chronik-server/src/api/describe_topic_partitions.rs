@@ -1,8 +1,8 @@
 //! DescribeTopicPartitions: v0. Topics page by page, with eligible leader replicas (KIP-966).
 //!
-//! Behaviour: topics in the order of their names, from the cursor on, until the limit of
-//! partitions is reached; then a cursor says where to go on. Authorised operations are always told.
-//! A client of ours may ask how many replicas an acks=all write needs.
+//! Behaviour: topics are returned in name order, starting at the cursor, until the partition limit is reached; the
+//! response then has a cursor for the next page. Authorised operations are always included. A Chronik client may also
+//! request how many replicas an acks=all write needs.
 
 use std::ops::RangeInclusive;
 

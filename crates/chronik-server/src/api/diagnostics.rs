@@ -1,7 +1,8 @@
 //! DescribeDiagnostics and AlterAlerts: v0, Chronik's own. Their bodies are the JSON of `chronik_findings::report`.
 //!
-//! Behaviour: a user gets what concerns only resources that it may describe. All that is not about a group also needs
-//! Describe on the cluster. Text that may name anything needs Alter on it, with which a user could grant itself the rest.
+//! Behaviour: a user sees an item only if it may describe every resource that the item concerns. Items that are not
+//! about a group also need Describe on the cluster. Free text that could name any resource needs Alter on the cluster,
+//! because a user with that permission could grant itself all others.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use chronik_types::ErrorCode;
 use super::access::{Access, TopicKey};
 use super::{Context, Handled, Handler, message};
 
-/// The largest request of a client. Those of nodes are larger.
+/// The size limit for a client's request. Requests from nodes may be larger.
 const REQUEST_BYTES_MAX: usize = 256 << 10;
 
 pub(super) struct DescribeDiagnostics;
@@ -112,7 +113,8 @@ async fn alter(context: &Context, body: &[u8]) -> Result<Vec<Delivery>, ApiError
                 duration_ms,
                 "a mute of alerts was set or ended"
             );
-            // A mute often comes just before a restart. If the disk hangs, the other nodes have it.
+            // Save now, because a mute often comes just before a restart. If the disk hangs, the other nodes still have
+            // the mute.
             let _ = tokio::time::timeout(Duration::from_secs(1), diagnostics.save()).await;
             Ok(Vec::new())
         }

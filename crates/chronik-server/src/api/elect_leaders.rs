@@ -1,9 +1,9 @@
-//! ElectLeaders: v0-v2. An operator asks for other leaders (KIP-460).
+//! ElectLeaders: v0-v2. Triggers preferred or unclean leader elections (KIP-460).
 //!
-//! Behaviour: null topics mean every partition, and the answer then leaves out those that need no
-//! election. Type 0 wants the preferred replica where that is in sync, type 1 the running replica with
-//! the most records of a partition without a leader. A request for many partitions is sent to the controller in parts.
-//! Version notes: v0 knows type 0 alone; v1 has an error of its own beside those of partitions.
+//! Behaviour: a null topic list means every partition, and the response then omits the partitions that need no
+//! election. Type 0 elects the preferred replica if it is in sync. Type 1 elects the running replica with the most
+//! records for a partition without a leader. A request for many partitions is sent to the controller in parts. Version
+//! notes: v0 supports only type 0; v1 adds a top-level error.
 
 use std::ops::RangeInclusive;
 
@@ -17,7 +17,7 @@ use chronik_types::{ErrorCode, PartitionId};
 
 use super::{Access, Context, Handled, Handler, message};
 
-/// Error messages in one response; further partitions get only the code.
+/// The maximum number of error messages in one response; further partitions get only the code.
 const TEXTS_MAX: usize = 10_000;
 
 /// Partitions by topic.
@@ -125,7 +125,8 @@ fn split(topics: &[TopicPartitions]) -> Vec<Part> {
     parts
 }
 
-/// Every partition that was asked for has the error too, and the text while that is no burden.
+/// Gives the top-level error to every requested partition too. The message is included only if there are at most
+/// `TEXTS_MAX` partitions.
 fn failed(
     context: &Context,
     request: &ElectLeadersRequest,

@@ -1,8 +1,8 @@
 //! EraseTableRows: v0, Chronik's own. Has a table's writer remove the rows of some keys.
 //!
-//! Behaviour: it needs Delete on the topic, and returns at once. The client repeats it with the same id until it is done,
-//! also at a new writer. A response with erased rows follows their note in `chronik.table.erasures`.
-//! NOT_LEADER_OR_FOLLOWER: this node does not write the table.
+//! Behaviour: the request needs Delete on the topic, and returns at once. The client repeats it with the same id until
+//! the erasure is done, even if the writer changes. A response that reports erased rows is sent only after the erasure
+//! is recorded in `chronik.table.erasures`. NOT_LEADER_OR_FOLLOWER means that this node does not write the table.
 
 use std::ops::RangeInclusive;
 
@@ -84,7 +84,8 @@ fn erase(context: &Context, request: &Request) -> Result<Response, ApiError> {
     Ok(response)
 }
 
-/// Keeps a table in another store or under another name from bringing the rows back.
+/// Records the erasure in the topic's configuration, so that a table in another store or under another name cannot
+/// bring the rows back.
 async fn note_erasure(context: &Context, request: &Request) -> Result<(), ApiError> {
     let image = context.node.image();
     let Some(topic) = context.deletable_topic(&image, &request.topic) else {
@@ -94,7 +95,8 @@ async fn note_erasure(context: &Context, request: &Request) -> Result<(), ApiErr
     let mut erasures = Erasures::parse(image.config(&resource, ERASURES).unwrap_or_default());
     let id = Some(request.erasure_id.to_string());
     let is_noted = erasures.0.insert(topic.name.to_string(), id.clone()) == Some(id);
-    // An older release refuses every later change of a topic with this configuration.
+    // Skipped below this feature level, because an older release refuses every later change to a topic that has this
+    // configuration.
     if is_noted || !image.has_level(ChronikVersion::Decisions) {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 //! Reads up to the high watermark (I2). `read_committed` reads up to the last stable offset, and also gets the aborted
 //! transactions (I8). Returns at least one batch whatever the limits (KIP-74). A fetch is parked, holding no records,
 //! until it has `min_bytes`, an error, or its timeout. For evicted records it waits up to half a second, as in Kafka. A
-//! replica id is refused, or any client could move a high watermark.
+//! request with a replica id is refused, because otherwise any client could move a high watermark.
 //!
 //! Version notes: v7 sessions (KIP-227); v9 leader epoch (KIP-320); v11 fetching from a follower in the consumer's rack
 //! (KIP-392); v12 diverging epochs (KIP-595); v13 topic ids (KIP-516); v16 leader hints (KIP-951).
@@ -48,7 +48,7 @@ impl Handler for Fetch {
         let quota = context.quota.as_deref();
         let allowed_bytes = quota.map_or(Some(usize::MAX), RequestQuota::admit_fetch);
         if allowed_bytes.is_none() && request.session_epoch == 0 {
-            // An empty response has no session id, so no session is opened.
+            // The throttled response is empty and has no session id, so no session must be opened.
             request.session_epoch = -1;
         }
         let begun = node.fetch_sessions.begin(
@@ -72,7 +72,8 @@ impl Handler for Fetch {
         drop(request);
         let Some(outcome) = wait_and_read(&mut visitor, min_bytes, bytes_max, deadline).await
         else {
-            // The session advances its epoch, and keeps what it last returned for each partition.
+            // The client is throttled. The session advances its epoch, and keeps the state that it last returned for
+            // each partition.
             return throttled(begun.session.filter(|_| begun.incremental)).into();
         };
         let mut throttle_time_ms = 0;
@@ -86,8 +87,8 @@ impl Handler for Fetch {
     }
 }
 
-/// Waits until the backlog has `min_bytes`, and reads it. Whole batches within the limits may add up to less.
-/// `None` if the client is over its quota.
+/// Waits until the backlog has `min_bytes`, and reads it. The result may be smaller, because only whole batches within
+/// the limits are read. Returns `None` if the client is over its quota.
 async fn wait_and_read(
     visitor: &mut Visitor<'_>,
     min_bytes: usize,
@@ -110,7 +111,7 @@ async fn wait_and_read(
         visitor
             .refresh(min_bytes.max(live_bytes_max.map_or(0, |bytes| bytes.saturating_add(1))))
             .await;
-        // A fetch without partitions returns at once. Clients close their sessions with one.
+        // A fetch without partitions returns at once, because clients send such a fetch to close their session.
         let is_urgent =
             |visitor: &Visitor<'_>| visitor.set.is_empty() || !visitor.set.unserved().is_empty();
         let mut until = deadline;
@@ -151,7 +152,7 @@ async fn read_within_quota(visitor: &mut Visitor<'_>, bytes_max: usize) -> Optio
     (outcome.bytes == 0 || allowed_bytes().is_some()).then_some(outcome)
 }
 
-/// A parked fetch holds its request's memory, so it is answered after this long if others wait for that.
+/// A parked fetch holds its request's memory, so it completes after this time if other requests are waiting for memory.
 const PARKED_UNDER_PRESSURE_MAX: Duration = Duration::from_millis(500);
 
 fn size(raw: i32) -> usize {

@@ -26,7 +26,7 @@ const SHARE: i8 = 2;
 
 pub(super) struct FindCoordinator;
 
-/// Why there is no coordinator to name.
+/// The reason why no coordinator can be returned.
 struct Missing {
     code: ErrorCode,
     text: String,
@@ -89,7 +89,8 @@ fn authorize(context: &Context, key_type: i8, key: &str) -> Result<(), Missing> 
     allowed.map_err(|code| Missing::new(code, "Authorization failed."))
 }
 
-/// What there is to do once for all keys of a request.
+/// Does the work that all keys of a request share: creates the coordinator's topic if it is missing, or waits for its
+/// leaders.
 async fn prepare(context: &Context, key_type: i8) {
     let node = &context.node;
     match key_type {
@@ -102,7 +103,8 @@ async fn prepare(context: &Context, key_type: i8) {
             } else if node.image().topic(TRANSACTION_STATE).is_none() {
                 node.auto_create(None, &[TRANSACTION_STATE]).await;
             } else {
-                // A client that is sent to a node that has just died backs off before it asks again.
+                // Wait for the election, because a client that is directed to a node that has just died backs off
+                // before it retries.
                 node.wait_for_leader_elections(|image| {
                     Vec::from_iter(image.topic(TRANSACTION_STATE))
                 })

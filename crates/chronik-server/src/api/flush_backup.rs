@@ -1,7 +1,9 @@
-//! FlushBackup: v0, Chronik's own. Uploads at once what this node has of some topics, or of everything, and waits.
+//! FlushBackup: v0, Chronik's own. Immediately uploads this node's records of the named topics, or of all topics, and
+//! waits for the upload.
 //!
-//! Behaviour: for everything it needs Describe on the cluster. Of named topics it takes those that the client may
-//! delete or configure. REQUEST_TIMED_OUT: the upload goes on. KAFKA_STORAGE_ERROR: waiting longer would not help.
+//! Behaviour: flushing all topics needs Describe on the cluster. Named topics are flushed only if the client may delete
+//! or configure them. After REQUEST_TIMED_OUT the upload continues. KAFKA_STORAGE_ERROR means that waiting longer would
+//! not help.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

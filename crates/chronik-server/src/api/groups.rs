@@ -1,4 +1,4 @@
-//! The APIs of group coordinators, and what they share.
+//! The APIs of group coordinators, and their shared helpers.
 //!
 //! A handler finds the group's shard, sends it the request, and adapts the response to the API version.
 //! `chronik-coordinator` decides the response.
@@ -51,8 +51,8 @@ async fn ask(context: &Context, group: &str, request: Request) -> Result<Reply, 
         .await
 }
 
-/// As [`ask`], for a request that may be parked for minutes. Its frame and memory reservation are freed once the shard
-/// has handled it.
+/// Like [`ask`], but for a request that may be parked for minutes. Its frame and memory reservation are freed once the
+/// shard has handled it.
 async fn ask_and_park(context: Context, group: &str, request: Request) -> Result<Reply, ErrorCode> {
     context.authorize_group(group)?;
     let image = context.node.image();
@@ -62,7 +62,7 @@ async fn ask_and_park(context: Context, group: &str, request: Request) -> Result
     groups.ask(&image, group, request, memory).await
 }
 
-/// The message of a group that names topics which the client may not describe.
+/// The error message for a group that uses topics which the client may not describe.
 const TOPICS_DENIED: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 
@@ -141,7 +141,7 @@ macro_rules! expect_reply {
 }
 use expect_reply;
 
-/// A copy that does not keep the request's frame in memory.
+/// Copies a string, so that it does not keep the request's frame in memory.
 fn detached(text: &Str) -> Str {
     Str::from(text.as_str())
 }
@@ -154,7 +154,7 @@ fn client(context: &Context) -> Client {
     }
 }
 
-/// An address as Java prints one: a slash, and no short form of IPv6.
+/// Formats an address as Java does: with a leading slash, and without abbreviating IPv6.
 fn host(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => format!("/{address}"),

@@ -1,9 +1,9 @@
-//! ImportBatches: v0, Chronik's own. Appends batches of another cluster at their own offsets.
+//! ImportBatches: v0, Chronik's own. Appends batches from another cluster at their original offsets.
 //!
-//! Behaviour: success means that the partition's whole log is committed, so a request without batches reads
-//! the offsets from which an import resumes. OFFSET_OUT_OF_RANGE: the log does not end where the request
-//! expects. POLICY_VIOLATION: the topic is not being imported. The log start moves last, and also while the
-//! disk refuses batches, because it frees space.
+//! Behaviour: success means that the partition's whole log is committed, so a request without batches returns the
+//! offsets from which an import resumes. OFFSET_OUT_OF_RANGE means that the log does not end where the request expects.
+//! POLICY_VIOLATION means that the topic is not being imported. The log start offset is advanced last. It is advanced
+//! even while the disk is too full for batches, because that frees space.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl Handler for ImportBatches {
         let now = node.env.clock.now();
         let deadline = now + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let (mut allowance, patience) = (Allowance::new(now), now + deadline.since(now) / 2);
-        // A partition that waits for its eviction does not hold up the others of the request.
+        // A partition that waits for eviction does not delay the other partitions of the request.
         let (asked, clock) = (&request.partitions, &node.env.clock);
         let mut begun: Vec<_> = asked.iter().map(|_| None).collect();
         loop {
@@ -89,11 +89,12 @@ struct Begun {
     committed: Option<Committed>,
     start: Offset,
     end: Offset,
-    /// Set if the disk has no room for the batches.
+    /// Set if there is not enough free disk space for the batches.
     refusal: Option<Failure>,
 }
 
-/// `None` while the partition has too many records that are due for eviction.
+/// Validates and appends one partition's batches. Returns `None` while the partition has too many records that are due
+/// for eviction.
 async fn begin(
     node: &Broker,
     asked: &ImportedPartition,
@@ -159,7 +160,7 @@ fn invalid(error: InvalidImport) -> Failure {
     Failure::with(code, error)
 }
 
-/// Waits until the imports are committed, and then moves the log starts.
+/// Waits until the imports are committed, and then advances the log start offsets.
 async fn finish(
     node: &Broker,
     begun: Vec<Result<Begun, Failure>>,

@@ -1,8 +1,7 @@
 //! IncrementalAlterConfigs: v0-v1. Changes configurations of topics, brokers, groups and client
 //! metrics, and log levels of this node (KIP-339, KIP-412).
 //!
-//! Behaviour: see `config_changes`. Of brokers only this one and all of them can be changed here,
-//! as in Kafka.
+//! Behaviour: see `config_changes`. As in Kafka, a request can change only this broker or the default for all brokers.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -91,7 +90,7 @@ fn op(config: &AlterableConfig) -> Result<(String, AlterConfigOp), ApiError> {
     Ok((config.name.to_string(), op))
 }
 
-/// A logger and the level asked for it; `None` takes it back.
+/// Returns a logger's name and its requested level; `None` resets the level to its default.
 fn level(config: &AlterableConfig) -> Result<(String, Option<String>), ApiError> {
     let (name, op) = op(config)?;
     match op {

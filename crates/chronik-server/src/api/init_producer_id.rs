@@ -1,10 +1,10 @@
 //! InitProducerId: v0-v5. Gives a producer its id and epoch.
 //!
-//! Behaviour: without a transactional id, every request gets a fresh id with epoch 0, from a block that
-//! the controller granted. With one, the coordinator aborts the open transaction and fences the previous
-//! producer. A cluster without transactions refuses it with TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which
-//! every client reports at once instead of retrying.
-//! Version notes: v3 a running producer's id and epoch (KIP-360); v4 PRODUCER_FENCED.
+//! Behaviour: without a transactional id, every request gets a fresh id with epoch 0, from a block that the controller
+//! granted. With a transactional id, the coordinator aborts the open transaction and fences the previous producer. A
+//! cluster without transactions refuses such a request with TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which every client
+//! reports at once instead of retrying. Version notes: v3 a running producer's id and epoch (KIP-360); v4
+//! PRODUCER_FENCED.
 
 use std::ops::RangeInclusive;
 
@@ -84,7 +84,7 @@ async fn init_transactional(
     update_producer(context, id.clone(), init).await
 }
 
-/// WRITE on any topic, or IDEMPOTENT_WRITE on the cluster (KIP-679).
+/// Requires WRITE on any topic, or IDEMPOTENT_WRITE on the cluster (KIP-679).
 fn authorize_idempotence(context: &Context) -> Result<(), ErrorCode> {
     if context.node.may_write_any_topic(context.caller()) {
         return Ok(());

@@ -1,6 +1,6 @@
-//! InspectTable: v0, Chronik's own. What the store has of a topic's table, also if that is turned off.
+//! InspectTable: v0, Chronik's own. Describes a topic's table as it is in the store, even if the table is turned off.
 //!
-//! Behaviour: any node serves it. It needs Describe on the topic, and lists the columns only with Read.
+//! Behaviour: any node serves the request. It needs Describe on the topic, and the columns are listed only with Read.
 
 use std::ops::RangeInclusive;
 
@@ -33,7 +33,7 @@ impl Handler for InspectTable {
         if let Err(code) = context.authorize(AclOperation::Describe, topic) {
             return failed(code, None);
         }
-        // The name becomes a path in the store.
+        // The topic must exist, because its name becomes a path in the store.
         if context
             .visible_topic(&context.node.image(), TopicKey::Name(&request.topic))
             .is_none()
@@ -59,7 +59,7 @@ impl Handler for InspectTable {
                 ..response
             }
             .into(),
-            // Not an error that clients retry: the node has waited already.
+            // Use an error that clients do not retry, because the node has already waited for the store.
             Err(reason) => failed(ErrorCode::UnknownServerError, Some(reason)),
         }
     }

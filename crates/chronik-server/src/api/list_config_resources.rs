@@ -1,6 +1,7 @@
-//! ListConfigResources: v0-v1. Names of what can have configurations (KIP-714, KIP-1142).
+//! ListConfigResources: v0-v1. Lists the resources that can have configurations (KIP-714, KIP-1142).
 //!
-//! Version notes: v0 lists client metrics subscriptions; v1 lists the types asked for, all if none.
+//! Version notes: v0 lists client metrics subscriptions; v1 lists the requested resource types, or all types if none is
+//! given.
 
 use std::ops::RangeInclusive;
 

@@ -1,12 +1,12 @@
 //! ListOffsets: v1-v11.
 //!
-//! Behaviour: -1 latest (the high watermark; for `read_committed` the last stable offset, which
-//! also ends its searches by time), -2 earliest, -3 the greatest timestamp (v7), -4 earliest local (v8), -5 last
-//! tiered (v9), -6 earliest pending upload (v11); a timestamp of 0 or more
-//! asks for the first record at or after it and is answered -1/-1 where there is none. A partition
-//! that is asked for twice is answered once, refused. A new leader that does not know yet what is
-//! committed says so where the answer would depend on it (KIP-207). Nothing is refused by an old image: the
-//! client may have heard of a new topic or leader before this node. For evicted records it waits for the store.
+//! Behaviour: -1 latest (the high watermark; for `read_committed` the last stable offset, which also bounds its
+//! searches by time), -2 earliest, -3 the greatest timestamp (v7), -4 earliest local (v8), -5 last tiered (v9), -6
+//! earliest pending upload (v11). A timestamp of 0 or more finds the first record at or after it; if there is none, the
+//! offset and timestamp are -1. A partition that is requested twice gets a single error. A new leader that does not
+//! know the high watermark yet returns an error if the result would depend on it (KIP-207). Errors that may come from
+//! an outdated image are rechecked after a read barrier, because the client may have learned of a new topic or leader
+//! before this node. A lookup of evicted records waits for the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -38,7 +38,7 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
-/// Of a request with a tiered topic, since each may wait for the store.
+/// The number of concurrent lookups in a request with a tiered topic, where each lookup may wait for the store.
 const PARTITIONS_AT_ONCE: usize = 256;
 
 pub(super) struct ListOffsets;
@@ -60,7 +60,7 @@ impl Handler for ListOffsets {
     }
 }
 
-/// Answers by what this node knows now.
+/// Builds the response from this node's current image.
 async fn answer(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let (asked, isolation) = (
         &request.topics,
@@ -93,13 +93,13 @@ async fn answer(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsR
             }
         }
     }
-    // A lookup that waits for the store does not keep later ones from beginning.
+    // The lookups run concurrently, so that one that waits for the store does not delay the later ones.
     let mut responses: Vec<_> = stream::iter(lookups)
         .buffer_unordered(at_once)
         .collect()
         .await;
     responses.sort_unstable_by_key(|(number, ..)| *number);
-    // A topic is answered once, and not at all if nothing of it was asked for.
+    // Each topic appears once in the response, and not at all if none of its partitions was requested.
     let mut topics: Vec<ListOffsetsTopicResponse> = Vec::new();
     let mut places: BTreeMap<&Str, usize> = BTreeMap::new();
     for (_, name, response) in responses {
@@ -135,14 +135,16 @@ impl Found {
         }
     }
 
-    /// The log knows no epoch of an evicted record. One without records has none yet: the next will have the leader's.
+    /// Looks up an offset's leader epoch in the local log. The epoch of an evicted record is unknown. An empty log has
+    /// no epoch yet, so the current leader epoch is used, which the next record will have.
     fn in_log(partition: &Partition, positions: Positions, offset: Offset) -> Self {
         let epoch = || partition.epoch_at(offset).unwrap_or(positions.leader_epoch);
         Self::at(offset, (offset >= positions.log_start).then(epoch))
     }
 }
 
-/// The partitions that are asked for more than once, none of them answered.
+/// Returns the partitions that are requested more than once. The flag starts as false, and is set once the partition
+/// has a result.
 fn duplicates(topics: &[ListOffsetsTopic]) -> BTreeMap<(Str, i32), bool> {
     let mut seen = BTreeSet::new();
     topics
@@ -156,7 +158,7 @@ fn duplicates(topics: &[ListOffsetsTopic]) -> BTreeMap<(Str, i32), bool> {
         .collect_btree()
 }
 
-/// Whether a version knows what a timestamp means.
+/// Whether the API version supports this special timestamp.
 fn is_supported(timestamp: i64, version: i16) -> bool {
     match timestamp {
         LATEST | EARLIEST => true,
@@ -242,7 +244,7 @@ async fn look_up(
     Ok(found)
 }
 
-/// There may be more than this leader knows to be committed.
+/// The error of a new leader whose high watermark may still be behind the committed records.
 const fn not_yet(version: i16) -> ErrorCode {
     match version {
         ..=4 => ErrorCode::LeaderNotAvailable,
@@ -250,7 +252,7 @@ const fn not_yet(version: i16) -> ErrorCode {
     }
 }
 
-/// The last offset in the store, or the first that is not there.
+/// Returns the last offset in the store, or the first offset that is not uploaded yet, depending on `asked`.
 async fn tiered(
     remote: &Arc<Remote>,
     partition: &Arc<Partition>,

@@ -1,7 +1,8 @@
-//! ListPartitionReassignments: v0. Partitions whose replicas are changing (KIP-455), because an operator
-//! said so or an internal topic gets more.
+//! ListPartitionReassignments: v0. Lists the partitions whose replicas are changing (KIP-455), because an operator
+//! reassigned them or because an internal topic's replication factor is being raised.
 //!
-//! Behaviour: null topics mean all; what does not exist or does not change is left out.
+//! Behaviour: a null topic list means all topics. Partitions that do not exist or are not being reassigned are left
+//! out.
 
 use std::ops::RangeInclusive;
 
@@ -105,7 +106,7 @@ mod tests {
     const TWO: NodeId = NodeId::new(2);
     const TOPIC: TopicId = TopicId::new(Uuid::from_bytes([1; 16]));
 
-    /// For decisions that need no chance.
+    /// A random source that panics if it is used, for decisions that need no randomness.
     struct Never;
 
     impl Random for Never {
@@ -120,7 +121,7 @@ mod tests {
         apply(image, decision.records);
     }
 
-    /// Two brokers, and a topic of two partitions that the first was alone with.
+    /// An image with two brokers, and a topic whose two partitions are only on the first broker.
     fn grown() -> MetadataImage {
         let topic = MetadataRecord::TopicCreated {
             id: TOPIC,

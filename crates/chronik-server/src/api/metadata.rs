@@ -1,15 +1,14 @@
 //! Metadata: v0-v13.
 //!
-//! Behaviour: answered from the last committed image. Null topics mean all, an empty list none
-//! (in v0 all). A topic that is not there is created if the client and `auto.create.topics.enable`
-//! allow it; the answer comes after its leader is known here, so the first produce succeeds.
-//! One topic by id makes it a request by ids, whose names count for nothing. What is asked for
-//! twice is answered once. Where a leader's node has just gone, the answer waits for the election, and
-//! names that node for another moment (`replication/just_left`), but not to who asks for all topics: the
-//! picture of the whole cluster is the image's alone, and so the same from every node (I4).
-//! Topics that the client may not describe are left out of the list of all topics.
-//! Version notes: v1 controller and racks; v5 offline replicas; v8 authorised operations; v10 and
-//! v12 topic ids (KIP-516); v13 top-level error (KIP-1102).
+//! Behaviour: the response comes from the last committed image. A null topic list means all topics, and an empty list
+//! none (in v0 all). A missing topic is created if the client and `auto.create.topics.enable` allow it; the response
+//! waits until this node knows its leader, so that the first Produce succeeds. If any topic is given by id, only ids
+//! count and all names are ignored. A topic that is requested twice is returned once. If a leader's node has just
+//! disconnected, the response waits for the election, and still lists that node for a moment
+//! (`replication/recently_fenced`). A request for all topics does not list that node, because the view of the whole
+//! cluster must come from the image alone, and so be the same on every node (I4). Topics that the client may not
+//! describe are left out of the list of all topics. Version notes: v1 controller and racks; v5 offline replicas; v8
+//! authorised operations; v10 and v12 topic ids (KIP-516); v13 top-level error (KIP-1102).
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -59,7 +58,7 @@ impl Handler for Metadata {
                 .collect(),
         })
         .await;
-        // Read before the image, in which a ready node is then unfenced.
+        // Read the stage before the image, so that if the stage is ready, the image shows this node as unfenced.
         let stage = node.health.stage();
         let image = context.node.image();
         let mut topics: Vec<MetadataResponseTopic> = if wants_all {
@@ -115,7 +114,7 @@ fn key_of(asked: &MetadataRequestTopic) -> TopicKey<'_> {
     name.map_or(TopicKey::Id(asked.topic_id), |name| TopicKey::Name(name))
 }
 
-/// The only way to ask before v12, whatever the fields of v10 and v11 allow.
+/// Before v12 a topic must be requested by name, although v10 and v11 already have a field for the id.
 fn is_by_name(topic: &MetadataRequestTopic) -> bool {
     topic.name.is_some() && topic.topic_id.is_zero()
 }
@@ -134,7 +133,7 @@ fn refuse(asked: Vec<MetadataRequestTopic>) -> MetadataResponse {
     }
 }
 
-/// What is to be answered: each topic once, and by id alone where any has an id.
+/// Removes duplicate topics. If any topic has an id, keeps only the topics with ids, and drops their names.
 fn wanted(mut asked: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
     if asked.iter().any(|topic| !topic.topic_id.is_zero()) {
         asked.retain(|topic| !topic.topic_id.is_zero());
@@ -265,13 +264,14 @@ fn brokers(
         .collect()
 }
 
-/// Whether this node lists itself although it is fenced. Clients drop a broker that is not listed.
+/// Whether this node lists itself as a broker although it is fenced. This matters because clients drop a broker that is
+/// not listed.
 fn lists_itself(stage: Stage, supports_features: bool, wants_all: bool) -> bool {
     match stage {
-        // When all nodes stop at once, the others may be gone already. librdkafka would drop its last
-        // working connection and bootstrap again in a loop, in which its consumers can deadlock.
+        // When all nodes stop at once, the others may be gone already. If this node were not listed, librdkafka would
+        // drop its last working connection and bootstrap again in a loop, in which its consumers can deadlock.
         Stage::Stopping => !wants_all,
-        // A starting node is unfenced soon, or never if it lacks a feature level.
+        // A starting node will be unfenced soon, unless it does not support a feature level of the cluster.
         stage => stage < Stage::Ready && supports_features,
     }
 }

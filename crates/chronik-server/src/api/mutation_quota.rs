@@ -1,4 +1,4 @@
-//! `controller_mutation_rate` for the requests that create or delete partitions (KIP-599).
+//! Enforces `controller_mutation_rate` on the requests that create or delete partitions (KIP-599).
 //!
 //! The receiving node charges each topic before it submits the request, and refunds the topics that
 //! the controller refuses. From CreateTopics v6, DeleteTopics v5 and CreatePartitions v3, a topic
@@ -16,7 +16,7 @@ use chronik_types::ErrorCode;
 use super::Context;
 
 impl Context {
-    /// As [`Self::submit`], within the client's quota.
+    /// Like [`Self::submit`], but charges the change to the client's quota.
     pub(super) async fn submit_within_quota<R: TypedRequest>(
         &self,
         request: R,
@@ -32,7 +32,8 @@ impl Context {
             .submit(request, timeout_ms)
             .await
             .inspect_err(|error| {
-                // A request that timed out is still carried out; with a timeout of 0 every one would be free.
+                // A timeout is not refunded, because the request is still carried out. Otherwise every request with a
+                // timeout of 0 would be free.
                 if error.code != ErrorCode::RequestTimedOut {
                     let charged = charges.by_topic.values().flatten();
                     charged.for_each(|partitions| quota.refund_mutations(*partitions));
@@ -118,7 +119,7 @@ struct Charges<'a> {
 }
 
 impl Charges<'_> {
-    /// Whether the topic stays in the request. A topic that is named twice is decided once.
+    /// Charges a topic, and returns whether it stays in the request. A topic that is named twice is charged only once.
     fn admit(&mut self, topic: TopicRef, partitions: usize, may_refuse: bool) -> bool {
         let partitions = partitions.min(MAX_RECORDS_PER_USER_REQUEST);
         let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);

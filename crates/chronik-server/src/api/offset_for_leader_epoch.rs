@@ -1,8 +1,8 @@
-//! OffsetForLeaderEpoch: v2-v4. Where a leader epoch ended, for clients that check whether their
-//! log was cut (KIP-320). A replica id is for brokers and changes nothing here.
+//! OffsetForLeaderEpoch: v2-v4. Returns the end offset of a leader epoch, which clients use to detect log truncation
+//! (KIP-320). The replica id is meant for brokers, and is ignored.
 //!
-//! Behaviour: a client may have its epoch from the cluster that a topic was imported from. So no epoch ends before
-//! the imported records do.
+//! Behaviour: a client's epoch may come from the cluster that the topic was imported from. For that reason, no epoch is
+//! reported to end before the end of the imported records.
 
 use std::ops::RangeInclusive;
 
@@ -53,8 +53,8 @@ impl Handler for OffsetForLeaderEpoch {
     }
 }
 
-/// The largest epoch up to the one asked for, and where it ends; the running epoch ends where
-/// clients may read to.
+/// Returns the largest epoch that is not above the requested one, and its end offset. The current epoch ends at the
+/// high watermark.
 fn look_up(
     context: &Context,
     topic: Result<TopicId, ErrorCode>,

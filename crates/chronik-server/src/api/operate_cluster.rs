@@ -40,7 +40,8 @@ impl Handler for OperateCluster {
 
 fn operation(request: &OperateClusterRequest) -> Option<Operation> {
     let (node, topics) = (NodeId::new(request.node_id), request.topics.iter());
-    // A longer name is unknown whatever follows, and is repeated for each of its partitions.
+    // The name is truncated, because it is copied for each of its partitions, and no topic can have a longer name
+    // anyway.
     let name = |topic: &OperatedTopic| topic.name.chars().take(250).collect::<String>();
     Some(match request.operation {
         1 => Operation::AddVoter(node),

@@ -1,12 +1,11 @@
 //! Produce: v3-v13 (advertised from 0, see `api_versions`).
 //!
-//! Batches are validated and appended in request order; the response follows when the acks are
-//! met. An error in one partition never fails the others. Keeps I1: success is returned only after
-//! the promised durability. A client may learn of a new topic or leader before this node does, so
-//! partitions that are unknown or not led here are retried once after a metadata read barrier.
-//! Version notes: v5 log start offset; v7 zstd; v8 record errors and messages (KIP-467);
-//! v10 leader hints (KIP-951); v11 TRANSACTION_ABORTABLE and v12 implicitly added partitions
-//! (KIP-890, see `verification`); v13 topic ids (KIP-516).
+//! Batches are validated and appended in request order; the response follows when the acks are met. An error in one
+//! partition never fails the others. Keeps I1: success is returned only after the promised durability. A client may
+//! learn of a new topic or leader before this node does, so partitions that are unknown or not led here are retried
+//! once after a metadata read barrier. Version notes: v5 log start offset; v7 zstd; v8 record errors and messages
+//! (KIP-467); v10 leader hints (KIP-951); v11 TRANSACTION_ABORTABLE and v12 implicitly added partitions (KIP-890, see
+//! `verification`); v13 topic ids (KIP-516).
 
 mod verification;
 
@@ -39,8 +38,8 @@ use verification::{Batch, Verified};
 /// The index of a topic in the request, and of a partition in that topic.
 type RequestIndex = (usize, usize);
 
-/// On a node that is cut off, a write with `acks=1` may fail after this many checks, because the node's disk probably
-/// hangs.
+/// On a node that is cut off, a write with `acks=1` may be failed if it is still waiting after this many periodic
+/// checks, because the node's disk probably hangs.
 const SYNC_CHECKS: u32 = 6;
 const CUT_OFF: &str =
     "This broker has no contact with the controller, and cannot commit to this partition.";
@@ -67,7 +66,7 @@ impl Handler for Produce {
             }
         }
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        // From now, not from when the responses in front of this one have been sent.
+        // The timeout starts now, and not when the earlier responses on the connection have been sent.
         let deadline = context.node.env.clock.now() + timeout;
         let mut writer = Writer {
             context: &context,
@@ -239,15 +238,15 @@ struct Writer<'a> {
     standing: Standing,
 }
 
-/// How sure this node is that it still leads, from sure to hopeless.
+/// How confident this node is that it is still the leader, ordered from most to least confident.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Standing {
     Current,
-    /// Its metadata may be outdated, so that another node may be the leader.
+    /// The node's metadata may be outdated, so another node may be the leader.
     Outdated,
-    /// It is cut off and has refused a batch for that, which no read barrier changes.
+    /// The node is cut off and has refused a batch for that reason, so a retry after a read barrier would not help.
     TurningAway,
-    /// It is cut off, and its journal or the transaction coordinator does not serve the request.
+    /// The node is cut off, and its journal or the transaction coordinator does not serve the request.
     Stuck,
 }
 
@@ -282,7 +281,7 @@ impl Writer<'_> {
         responses: &mut [TopicProduceResponse],
     ) {
         let image = self.context.node.image();
-        // All hints so far are from the refused partitions.
+        // Clear the hints, because so far they all come from the refused partitions.
         self.hints.clear();
         let refused: Vec<_> = (std::mem::take(&mut self.refused).into_iter())
             .map(|request_index| {
@@ -300,7 +299,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The batches to verify: none unless the request is valid and has a transactional id.
+    /// Returns the batches to verify. There are none unless the request is valid and has a transactional id.
     fn transactional_batches<'t, 'i>(
         &self,
         topics: &'t [TopicProduceData],
@@ -323,7 +322,8 @@ impl Writer<'_> {
                 .context
                 .unless_cut_off(Box::pin(verification::verify(self.context, id, batches)))
                 .await;
-            // The coordinator that this node knows may have been replaced, so its refusal means nothing.
+            // If this node is cut off, the coordinator that it knows may have been replaced, so a refusal from that
+            // coordinator is not trusted.
             let verified = verified.filter(|verified| {
                 verified.values().all(Result::is_ok) || !self.context.is_cut_off()
             });
@@ -359,7 +359,8 @@ impl Writer<'_> {
             && software.is_some_and(|(name, _)| name == "apache-kafka-java")
     }
 
-    /// A client writes to an internal topic only with this client id, besides the WRITE permission.
+    /// Whether the client has the client id that a write to an internal topic requires, in addition to the WRITE
+    /// permission.
     fn is_admin(&self) -> bool {
         self.context.client_id.as_deref() == Some("__admin_client")
     }
@@ -378,7 +379,8 @@ impl Writer<'_> {
                 .map(|batch| batch.restartable(self.can_restart_sequences()))
         });
         let response = match found {
-            // An unauthorized client must not affect the producer that its batch names.
+            // Return before the refusal is recorded, because an unauthorized client must not affect the producer whose
+            // id is in its batch.
             Err(
                 code @ (ErrorCode::TopicAuthorizationFailed
                 | ErrorCode::TransactionalIdAuthorizationFailed),
@@ -490,8 +492,8 @@ impl Writer<'_> {
 
     fn rejected(&mut self, index: i32, rejected: &Rejected) -> PartitionProduceResponse {
         let Failure { code, text } = match Failure::from(rejected) {
-            // Producers treat this error as fatal. With outdated metadata, the cause may only be that another node
-            // leads.
+            // Producers treat OUT_OF_ORDER_SEQUENCE_NUMBER as fatal. With outdated metadata, the real cause may be that
+            // another node is the leader.
             Failure {
                 code: ErrorCode::OutOfOrderSequenceNumber,
                 ..

@@ -1,8 +1,8 @@
 //! AddRaftVoter: v0-v1, and RemoveRaftVoter: v0. Change the voters of the metadata quorum (KIP-853).
 //!
-//! Behaviour: both respond when the change is committed, and succeed if the node is already as asked,
-//! where Kafka has DUPLICATE_VOTER and VOTER_NOT_FOUND. A node must be a running broker to become a
-//! voter, and its registered address counts, not the listeners in the request.
+//! Behaviour: both respond when the change is committed. They succeed if the node is already in the requested state,
+//! whereas Kafka returns DUPLICATE_VOTER or VOTER_NOT_FOUND. A node must be a running broker to become a voter. Its
+//! registered address is used, and the listeners in the request are ignored.
 
 use std::ops::RangeInclusive;
 
@@ -93,8 +93,7 @@ impl Handler for RemoveRaftVoter {
     }
 }
 
-/// Refuses a request for another cluster, and with `mismatch` one for a directory that the node does
-/// not have.
+/// Refuses a request for another cluster. Returns the `mismatch` error if the directory id is not the voter's.
 fn check(
     node: &Broker,
     cluster: Option<&Str>,

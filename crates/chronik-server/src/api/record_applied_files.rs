@@ -1,7 +1,8 @@
-//! RecordAppliedFiles: v0, Chronik's own. Records what files have declared, so that no later start applies it again.
+//! RecordAppliedFiles: v0, Chronik's own. Records the items that `chronik.apply` files have declared, so that a later
+//! start does not apply them again.
 //!
-//! Behaviour: a request without items only reads the salt, which is empty where no node has `chronik.apply`.
-//! Recording needs Alter on the cluster, because it can keep a start from adding a DENY.
+//! Behaviour: a request without items only reads the salt, which is empty if no node has `chronik.apply`. Recording
+//! needs Alter on the cluster, because a recorded item can prevent a starting node from adding a DENY ACL.
 
 use std::ops::RangeInclusive;
 

@@ -1,7 +1,8 @@
-//! RecoverQuorum: v0, Chronik's own. Makes the survivors of a lost majority the metadata quorum.
+//! RecoverQuorum: v0, Chronik's own. After the majority of voters is lost, forms a new metadata quorum from the
+//! surviving nodes.
 //!
-//! Behaviour: served by the node that receives it, also before that node is ready. Unless the request
-//! only validates, the response waits until the new quorum has a controller.
+//! Behaviour: the node that receives the request serves it, even before it is ready. Unless the request only validates,
+//! the response waits until the new quorum has a controller.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -1,8 +1,9 @@
 //! SalvageLogs: v0, Chronik's own. Lists the corrupt ranges of this node's replicas, and drops the named ones.
 //!
-//! Behaviour: it needs Alter on the cluster, and returns a range's bytes only with Read on its topic. It reads the logs with
-//! known damage, or with `VerifyAll` all logs of the named topics. Keeps I1: a range is dropped only if every other complete
-//! replica and the store have responded that they lack it, and only up to where the store has the rest.
+//! Behaviour: the request needs Alter on the cluster, and a range's bytes are returned only with Read on its topic. It
+//! reads the logs with known damage, or with `VerifyAll` all logs of the named topics. Keeps I1: a range is dropped
+//! only if every other complete replica and the store have responded that they lack it, and only up to the first offset
+//! that is intact in the store.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use super::{Access, Context, Handled, Handler};
 use crate::replica::partition::Partition;
 
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long a range that was just found waits for its first attempt at a repair.
+/// How long to wait for the first repair attempt on a newly found range.
 const VERDICT_MAX: Duration = Duration::from_secs(3);
 const BUSY_MAX: Duration = Duration::from_secs(60);
 const SAMPLE_BYTES_MAX: usize = 8 << 20;
@@ -122,7 +123,7 @@ async fn salvage(
         else {
             continue;
         };
-        // The last repair may have been tried some seconds ago.
+        // Check the store's current state too, because the last repair attempt may be some seconds old.
         let is_lost = finding.is_lost && stored.is_ok() && intact != Some(start);
         let mut described = DamagedRange {
             is_lost,
@@ -169,7 +170,8 @@ async fn salvage(
     Ok(())
 }
 
-/// Notes in the metadata that a log with ids loses records, so that no id is given out again.
+/// Records in the metadata that a log which holds assigned ids is losing records, so that none of those ids is assigned
+/// again.
 async fn record_loss(context: &Context, partition: &Partition) -> Result<(), String> {
     if !record_losses::holds_ids(&partition.topic) {
         return Ok(());
@@ -214,7 +216,7 @@ fn describe(partition: &Partition, range: &CorruptRange) -> DamagedRange {
     }
 }
 
-/// Repeats an attempt while the log changes, or waits for a checkpoint.
+/// Retries an operation while the log is busy, that is, while it is changing or waiting for a checkpoint.
 async fn unless_busy<T, F: Future<Output = Result<T, LogError>>>(
     context: &Context,
     attempt: impl Fn() -> F,

@@ -1,4 +1,4 @@
-//! The APIs with which the members of share groups get and acknowledge records, and what they share.
+//! The APIs that members of share groups use to fetch and acknowledge records, and their shared helpers.
 //!
 //! Keeps I16: nothing is reported as acknowledged or acquired before [`Exchange::save`] has succeeded.
 
@@ -43,7 +43,7 @@ struct Exchange<'a> {
 struct PartitionResult {
     fetch_error: Option<ErrorCode>,
     acknowledge_error: Option<Refusal>,
-    /// For a client that has asked the wrong node.
+    /// The leader hint for a client that sent its request to the wrong node.
     leader: Option<CurrentLeader>,
     acquisition: Option<Acquisition>,
 }
@@ -120,7 +120,7 @@ impl<'a> Exchange<'a> {
             .has_session(&context.connection.share, ids)
     }
 
-    /// A partition that the client may read and that this node leads.
+    /// Finds a partition, and checks that the client may read it and that this node leads it.
     fn resolve(
         &self,
         (topic, index): PartitionKey,
@@ -145,7 +145,8 @@ impl<'a> Exchange<'a> {
                 result.leader = leader;
                 code
             })?;
-            // The state was loaded by another leader, or has been reset since.
+            // If this node has no state for the partition, the records were acquired from another leader, or the state
+            // has been reset since.
             let not_acquired = || {
                 Refusal::new(
                     ErrorCode::InvalidRecordState,
@@ -184,8 +185,8 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Stores the partitions that the request has changed. Where that fails, acknowledgements get an
-    /// error, although they may still take effect, and acquired records are taken back.
+    /// Stores the partitions that the request has changed. If that fails, acknowledgements get an error, although they
+    /// may still take effect, and acquisitions are cancelled.
     async fn save(&mut self) {
         let (node, unsaved) = (&self.context.node, std::mem::take(&mut self.unsaved));
         let partitions: Vec<_> = unsaved
@@ -214,7 +215,7 @@ impl<'a> Exchange<'a> {
         super::throttle_time::millis(self.config.delivery.lock_duration)
     }
 
-    /// The leaders that the results name.
+    /// The brokers that appear as leader hints in the results.
     fn leaders(&self) -> Vec<BrokerView> {
         let mut nodes: Vec<NodeId> = self
             .results

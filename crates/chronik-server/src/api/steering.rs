@@ -1,6 +1,7 @@
-//! Applies the steering of a node that is cut off to its requests (decision 0059).
+//! Steers clients to other brokers while this node is cut off from the controller, by applying the steering rules to
+//! their requests (decision 0059).
 //!
-//! Absent: the rules, and what each library needs (`health/steering.rs` of `chronik-replication`).
+//! Absent: the rules themselves, and the needs of each client library (`health/steering.rs` of `chronik-replication`).
 
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use super::Context;
 use super::access::TopicKey;
 use crate::replica::replication::TopicIdPartition;
 
-/// A node that reaches no other closes a connection after a random part of this time. If all nodes are cut off, a client
-/// would otherwise lose all its connections at once.
+/// A node that reaches no other node closes a connection after a random delay of up to this time. If all nodes are cut
+/// off, a client would otherwise lose all its connections at once.
 const CLOSE_DELAY_MAX_MS: u64 = 300;
 
 impl Context {
@@ -24,7 +25,8 @@ impl Context {
         self.steer(|_, _, _| true)
     }
 
-    /// The default unless this node is cut off. The console and the node's own clients cannot leave it.
+    /// Runs `decide` if this node is cut off, and otherwise returns the default. The console and the node's own clients
+    /// always get the default, because they cannot move to another node.
     fn steer<T: Default>(&self, decide: impl FnOnce(&mut Steering, Instant, CutOff) -> T) -> T {
         let cut_off = self
             .node
@@ -47,7 +49,8 @@ impl Context {
         decide(steering, self.node.env.clock.now(), cut_off)
     }
 
-    /// Whether a write is to fail with NOT_LEADER_OR_FOLLOWER. A partition that still commits keeps its producers.
+    /// Whether a write must fail with NOT_LEADER_OR_FOLLOWER. Writes to a partition that still commits records are
+    /// accepted.
     pub(super) fn turns_away_write(&self, key: TopicIdPartition, acks: Acks) -> bool {
         self.steer(|steering, now, _| {
             let partition = self.node.replicas.get(key.0, key.1).ok();
@@ -67,12 +70,12 @@ impl Context {
         })
     }
 
-    /// A write has failed for a cause that only another node can remedy.
+    /// Records that a write has failed in a way that only a move to another node can fix.
     pub(super) fn note_stuck_write(&self) {
         self.steer(|steering, now, _| steering.on_stalled_write(now, Acks::All));
     }
 
-    /// Gives up `work` if it takes long on a node that is cut off.
+    /// Awaits `work`, but returns `None` if it takes long while this node is cut off.
     pub(super) async fn unless_cut_off<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
         loop {
@@ -86,7 +89,8 @@ impl Context {
         }
     }
 
-    /// Awaits a coordinator's response, or sends the client to another coordinator. Boxed, to keep the handler's state small.
+    /// Awaits a coordinator's response. If that takes long while this node is cut off, returns NOT_COORDINATOR, so that
+    /// the client finds another coordinator. The future is boxed to keep the handler's state small.
     pub(super) fn coordinated<T>(
         &self,
         work: impl Future<Output = Result<T, ErrorCode>>,
@@ -108,22 +112,22 @@ impl Context {
         state.is_some_and(|state| state.replicas.len() > 1)
     }
 
-    /// Whether the replicated partitions of a fetch are to fail with NOT_LEADER_OR_FOLLOWER.
+    /// Whether the replicated partitions of a fetch must fail with NOT_LEADER_OR_FOLLOWER.
     pub(super) fn turns_away_fetch(&self, has_records: bool) -> bool {
         self.steer(|steering, now, _| steering.on_fetch(now, has_records))
     }
 
-    /// The throttle time of a Produce or Fetch response.
+    /// The throttle time that steering puts into a Produce or Fetch response.
     pub(super) fn steering_throttle_ms(&self) -> i32 {
         super::throttle_time::millis(self.steer(|steering, now, _| steering.take_throttle(now)))
     }
 
-    /// Whether a group's heartbeat is to fail with NOT_COORDINATOR.
+    /// Whether a group's heartbeat must fail with NOT_COORDINATOR.
     pub(super) fn turns_away_heartbeat(&self) -> bool {
         self.steer(|steering, now, _| steering.on_heartbeat(now))
     }
 
-    /// Returns once a request for the controller has waited in vain on a node that is cut off.
+    /// Returns once this node is cut off and a request for the controller has waited so long that it must fail.
     pub(super) async fn until_stranded(&self) {
         let began = self.node.env.clock.now();
         while !self.steer(|steering, now, _| steering.is_stranded(now, began)) {
@@ -131,7 +135,7 @@ impl Context {
         }
     }
 
-    /// The time after which to close the connection, if this request is to get no response.
+    /// If this request must get no response, returns the delay after which the connection is closed.
     pub(super) fn close_delay(&self, api_key: ApiKey) -> Option<Duration> {
         let is_lookup = matches!(
             api_key,
@@ -150,7 +154,8 @@ impl Context {
         is_lookup.then(|| self.steer(decide)).flatten()
     }
 
-    /// The controller to name. Any broker forwards to the real one, but not one that is cut off.
+    /// The controller id to advertise. Any broker can forward requests to the real controller unless it is cut off, so
+    /// a node that is cut off names another broker instead of itself.
     pub(super) fn controller_hint(&self, image: &MetadataImage) -> Option<NodeId> {
         let (me, hint) = (self.node.config.node_id, self.node.controller_hint(image));
         if hint != Some(me) || !self.is_cut_off() {

@@ -1,4 +1,5 @@
-//! The `throttle_time_ms` field of responses. A handler's response must be in one of the two lists.
+//! The `throttle_time_ms` field of responses. Every handler's response type must be listed in `with_field!` or
+//! `without_field!`.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ pub(crate) trait ThrottleTime {
     fn set_throttle_time(&mut self, _throttle: Duration) {}
 }
 
-/// A throttle time as responses carry it.
+/// Converts a throttle time to the milliseconds in a response.
 pub(super) fn millis(throttle: Duration) -> i32 {
     i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX)
 }

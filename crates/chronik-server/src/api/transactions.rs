@@ -1,4 +1,4 @@
-//! The APIs of the transaction coordinator: one file each, and what they share.
+//! The APIs of the transaction coordinator, one per file, and their shared helpers.
 //!
 //! Absent: InitProducerId and FindCoordinator, which also serve other clients, and the APIs that
 //! partitions and the group coordinator serve.
@@ -36,7 +36,7 @@ pub(super) const fn producer(id: i64, epoch: i16) -> Producer {
     }
 }
 
-/// Runs InitProducerId or EndTxn. A producer id is drawn only if the coordinator needs one.
+/// Runs InitProducerId or EndTxn. A new producer id is allocated only if the coordinator needs one.
 pub(super) async fn update_producer(
     context: &Context,
     transactional_id: Str,
@@ -59,7 +59,8 @@ pub(super) async fn update_producer(
         match context.coordinated(updated).await? {
             Some(producer) => return Ok(producer),
             None => {
-                // The client retries this code; the controller's own mean nothing to it.
+                // The client retries COORDINATOR_LOAD_IN_PROGRESS, but would not understand the controller's error
+                // codes.
                 let id = async {
                     node.producer_ids
                         .next(node)
@@ -72,10 +73,11 @@ pub(super) async fn update_producer(
     }
 }
 
-/// The code for the request's version: PRODUCER_FENCED exists from `fenced_since` on.
+/// Adapts an error code to the request's version. `fenced_since` is the first version that has PRODUCER_FENCED.
 pub(super) fn wire_code(context: &Context, code: ErrorCode, fenced_since: i16) -> i16 {
     match code {
-        // These rest on a state that a successor may have changed, and no client looks for another coordinator after them.
+        // On a node that is cut off, these errors are based on state that a newer coordinator may have changed. Clients
+        // do not look up the coordinator again after them, so NOT_COORDINATOR is returned instead.
         ErrorCode::ConcurrentTransactions
         | ErrorCode::ProducerFenced
         | ErrorCode::InvalidProducerEpoch

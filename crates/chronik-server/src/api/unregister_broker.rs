@@ -1,6 +1,6 @@
-//! UnregisterBroker: v0. Forgets a broker that does not come back.
+//! UnregisterBroker: v0. Removes the registration of a broker that will not return.
 //!
-//! Behaviour: one that votes on the metadata log is refused; its partitions stay assigned to it.
+//! Behaviour: a voter of the metadata quorum is refused. An unregistered broker's partitions stay assigned to it.
 
 use std::ops::RangeInclusive;
 
@@ -12,7 +12,8 @@ use chronik_types::NodeId;
 
 use super::{Access, Context, Handled, Handler, message};
 
-/// The client's own timeout governs; this is what Kafka's clients use.
+/// The request has no timeout field, so the client's own timeout applies. This value is the one that Kafka's clients
+/// use.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(super) struct UnregisterBroker;
@@ -38,7 +39,7 @@ impl Handler for UnregisterBroker {
         let result = context.submit(request, TIMEOUT_MS).await.flatten();
         match result {
             Ok(()) => UnregisterBrokerResponse {
-                // As Kafka says that nothing is wrong.
+                // Kafka sends an empty message on success.
                 error_message: Some("".into()),
                 ..UnregisterBrokerResponse::default()
             },

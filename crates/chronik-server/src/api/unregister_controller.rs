@@ -1,7 +1,7 @@
 //! UnregisterController: v0.
 //!
-//! Behaviour: a node registers once, as a broker, and is a controller while it votes. So a voter is
-//! refused, and any other node has no registration as a controller.
+//! Behaviour: the request always fails. A node registers only as a broker, and is a controller for as long as it is a
+//! voter. So a voter is refused, and any other node gets CONTROLLER_ID_NOT_REGISTERED.
 
 use std::ops::RangeInclusive;
 

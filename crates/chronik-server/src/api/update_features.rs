@@ -1,7 +1,7 @@
-//! UpdateFeatures: v0-v2. Finalises feature levels, all that are asked for or none (KIP-584).
+//! UpdateFeatures: v0-v2. Finalises feature levels: either all requested levels or none (KIP-584).
 //!
-//! Version notes: v0 allows a downgrade or not; v1 says of which kind (KIP-778) and may ask without
-//! changing anything; v2 has no results per feature any more.
+//! Version notes: v0 has a flag that allows a downgrade; v1 adds the upgrade type (KIP-778) and validate-only requests;
+//! v2 drops the results per feature.
 
 use std::ops::RangeInclusive;
 
@@ -52,7 +52,7 @@ impl Handler for UpdateFeatures {
                 let done = |update: FeatureUpdateKey| UpdatableFeatureResult {
                     feature: update.feature,
                     error_code: 0,
-                    // As Kafka says it.
+                    // Kafka sends this message on success.
                     error_message: Some("NONE".into()),
                 };
                 response.results = request.feature_updates.into_iter().map(done).collect();

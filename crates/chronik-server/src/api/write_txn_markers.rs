@@ -1,7 +1,7 @@
 //! WriteTxnMarkers: v1-v2. Appends markers to partitions that this node leads.
 //!
-//! Operators abort a hanging transaction with it (KIP-664); coordinators use a peer message instead.
-//! The response waits until the markers are replicated. Version notes: v2 names the transaction protocol.
+//! Operators use this API to abort a hanging transaction (KIP-664); coordinators use a peer message instead. The
+//! response waits until the markers are replicated. Version notes: v2 names the transaction protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -76,7 +76,8 @@ fn has_producer(marker: &WritableTxnMarker) -> bool {
     marker.producer_id >= 0 && marker.producer_epoch >= 0
 }
 
-/// The marker with each validly named partition once; without any if it has no producer.
+/// Returns the marker and its distinct partitions, skipping invalid topic names. A marker without a producer gets no
+/// partitions.
 fn read(requested: &WritableTxnMarker) -> (TransactionMarker, Vec<TopicPartition>) {
     let marker = TransactionMarker {
         producer_id: ProducerId::new(requested.producer_id),

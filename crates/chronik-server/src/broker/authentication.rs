@@ -1,9 +1,9 @@
-//! Runs a SASL mechanism against this node's credentials; also the checks behind the HTTP login.
+//! Runs a SASL mechanism against this node's credentials, and provides the checks for the HTTP login.
 //!
-//! Clients treat SASL_AUTHENTICATION_FAILED as fatal. A login therefore passes a read barrier before
-//! it reads the stored credentials, and a node that cannot confirm that they are current accepts a
-//! right password but reports a wrong one as [`Failure::Unavailable`].
-//! Absent: framing, deadlines and the delay of failures (`listener::kafka::login`).
+//! Clients treat SASL_AUTHENTICATION_FAILED as fatal, so a login waits for a read barrier before it reads the stored
+//! credentials. A node that cannot confirm that its credentials are current accepts a correct password, but reports a
+//! wrong one as [`Failure::Unavailable`]. Absent: framing, deadlines and the delay of failures
+//! (`listener::kafka::login`).
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -31,10 +31,10 @@ const START_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a failed login waits for a read barrier that confirms it, and the pause between attempts.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
 const CONFIRMATION_RETRY: Duration = Duration::from_millis(100);
-/// The length of a claimed user name that is kept for the audit log, in characters.
+/// A claimed user name is truncated to this many characters for the audit log.
 const USER_CHARS_MAX: usize = 256;
 
-/// One client's run of a mechanism.
+/// The state of one client's SASL exchange.
 pub(crate) struct Exchange {
     /// The name that the client has claimed, for the audit log.
     pub(crate) user: Option<String>,
@@ -49,21 +49,21 @@ enum State {
     Failed(Failure),
 }
 
-/// What the server sends next.
+/// The server's next message in the exchange.
 pub(crate) enum Step {
     Challenge(String),
     Success(String, Identity),
 }
 
-/// The credentials that a login is decided with.
+/// The credentials that a login is checked against.
 struct Snapshot {
     stored: Credentials,
-    /// Whether they include everything that was committed before the login began.
+    /// Whether the credentials include every change that was committed before the login began.
     is_current: bool,
 }
 
 impl Snapshot {
-    /// The source of a login with a stored credential.
+    /// Returns the `CredentialSource` of a login that used a stored credential.
     fn source(&self, user: &str, mechanism: ScramMechanism) -> CredentialSource {
         let unconfirmed = self
             .stored
@@ -84,7 +84,7 @@ pub(crate) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    /// A login to the console through the provider, or the refresh of its session.
+    /// A login to the console through the OIDC provider, or the refresh of its session.
     pub(crate) const fn of_single_sign_on(peer: SocketAddr, is_reauthentication: bool) -> Self {
         Self {
             listener: "http",
@@ -158,7 +158,7 @@ impl Exchange {
         }
     }
 
-    /// The failure of a token whose client has not acknowledged the error yet.
+    /// The failure of an invalid OAuth token, while the client has not yet acknowledged the error.
     pub(crate) const fn pending_failure(&self) -> Option<Failure> {
         match self.state {
             State::Failed(failure @ Failure::InvalidToken(_)) => Some(failure),
@@ -172,8 +172,8 @@ impl Exchange {
 }
 
 impl Broker {
-    /// Checks a password against the JAAS users of these listeners, then the stored credentials that
-    /// count for them. With `ends_at_change`, a later change of the password revokes the login.
+    /// Checks a password against the JAAS users of these listeners, and then against the stored credentials that the
+    /// listeners accept. With `ends_at_change`, a later change of the password revokes the login.
     pub(crate) async fn check_password(
         self: &Arc<Self>,
         listeners: &[&str],
@@ -237,7 +237,8 @@ impl Broker {
             .ok_or(Failure::UnsupportedMechanism)?
             .verify(token)
             .await?;
-        // Without its groups, the token would escape their DENYs.
+        // Refuse the token until the cluster supports group ACLs, because its user would otherwise bypass the DENY ACLs
+        // of its groups.
         if claims.groups != Groups::None && !self.image().has_level(ChronikVersion::GroupAcls) {
             return Err(Failure::Unavailable(Unavailable::GroupsNotEnabled));
         }
@@ -257,7 +258,8 @@ impl Broker {
             self.check_single_sign_on_level()?;
             return account::principal(config, &claims.all).map_err(Failure::InvalidToken);
         }
-        // People may get tokens through the provider's other clients too.
+        // A person may also get a token through another client of the provider, so an unlisted subject must not take
+        // the name of a local or privileged user.
         if !config.application_users.contains(&claims.subject) {
             // A starting node does not know all users yet.
             if !self.wait_for_acls(&user).await {
@@ -273,7 +275,8 @@ impl Broker {
         Ok(user)
     }
 
-    /// An older node would give an `Oidc:` principal the rights of `User:*`.
+    /// Checks that the cluster supports single sign-on, because an older node would give an `Oidc:` principal the
+    /// permissions of `User:*`.
     pub(crate) fn check_single_sign_on_level(&self) -> Result<(), Failure> {
         match self.image().has_level(ChronikVersion::SingleSignOn) {
             true => Ok(()),
@@ -305,7 +308,7 @@ impl Broker {
         );
     }
 
-    /// Like [`Self::record_login`]. A failure is the metric's `result`, and the reason for the log.
+    /// Like [`Self::record_login`], but a failure is given as the metric's `result` label and the reason for the log.
     pub(crate) fn record_outcome(
         &self,
         attempt: Attempt<'_>,
@@ -342,7 +345,8 @@ impl Broker {
         });
     }
 
-    /// Whether this node has a first admin that the image lacks, and that the cluster can store.
+    /// Whether this node is configured with an initial admin user that has not been created yet, and the cluster's
+    /// feature level allows storing it.
     pub(crate) fn is_admin_pending(&self, image: &MetadataImage) -> bool {
         let user = self.config.sasl.admin_user.as_ref();
         self.security.sasl.admin_password.is_some()
@@ -366,7 +370,8 @@ impl Broker {
                     && !token.is_expired(self.env.clock.wall())
             });
             let decoy = keys::token_decoy(stored, name, mechanism);
-            // Only the provider knows the owner's groups, which may have changed since the token was made.
+            // The owner's groups are unknown, because only the identity provider has them, and they may have changed
+            // since the token was created.
             let groups = if self.config.sasl.has_groups {
                 Groups::Unknown
             } else {
@@ -413,7 +418,8 @@ impl Broker {
         }
     }
 
-    /// The failure of a login whose credentials did not match the snapshot.
+    /// Chooses the failure for a login that did not match the snapshot: invalid credentials if the snapshot proves to
+    /// be current, and otherwise stale metadata.
     async fn confirm_failure(self: &Arc<Self>, used: &Snapshot) -> Failure {
         let is_confirmed = async {
             loop {

@@ -1,8 +1,8 @@
 //! Applies this node's authorizer settings and the ACLs of its image to a client.
 //!
-//! Every decision reads the current image, so a changed ACL applies to open connections. Until the
-//! image has reached this process's own registration it may lack ACLs, and only super users are allowed.
-//! Absent: the matching rules (`chronik_controller::acl`), and which request needs what (`api/access.rs`).
+//! Every decision reads the current image, so a changed ACL applies to open connections. Until the image has reached
+//! this process's own registration it may lack ACLs, and only super users are allowed. Absent: the matching rules
+//! (`chronik_controller::acl`), and the permissions that each request needs (`api/access.rs`).
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ impl Broker {
             || principal.is_startup_files()
     }
 
-    /// Whether this node can decide the principal's requests, now or after a short wait.
+    /// Waits briefly until this node has the ACLs to authorize the principal's requests, and returns whether it has
+    /// them.
     pub(crate) async fn wait_for_acls(&self, principal: &Principal) -> bool {
         if self.is_unrestricted(principal) || self.has_current_acls(&self.image()) {
             return true;
@@ -38,7 +39,8 @@ impl Broker {
         matches!(tokio::time::timeout(ACL_WAIT_MAX, loaded).await, Ok(Ok(_)))
     }
 
-    /// Whether the caller may perform an operation. For filters and alternatives: a denial is not logged.
+    /// Whether the caller may perform an operation. A denial is not logged, so use this to filter results or to try one
+    /// of several sufficient permissions.
     pub(crate) fn may(
         &self,
         caller: Caller<'_>,
@@ -97,7 +99,7 @@ impl Broker {
         })
     }
 
-    /// Whether the caller may create a topic of at least one name. It reads all ACLs.
+    /// Whether there is at least one topic name that the caller may create. This scans all ACLs.
     pub(crate) fn may_create_some_topic(&self, caller: Caller<'_>) -> bool {
         let may_create = |name: &str| self.may(caller, AclOperation::Create, Resource::topic(name));
         let image = self.image();
@@ -120,7 +122,7 @@ impl Broker {
                 && acl.permission == Permission::Allow
                 && matches!(acl.operation, AclOperation::Create | AclOperation::All)
         });
-        // No topic name has a space, so it stands for the names that no narrower ACL covers.
+        // No topic name contains a space, so a name that ends in one stands for all names that no narrower ACL covers.
         may_create(" ")
             || grants.any(|acl| match acl.pattern_type {
                 PatternType::Literal => may_create(&acl.name),
@@ -141,7 +143,7 @@ impl Broker {
         }
     }
 
-    /// `None` without an authorizer.
+    /// Decides whether the caller may perform an operation. Returns `None` if there is no authorizer.
     fn ruling<'a>(
         &self,
         image: &'a MetadataImage,

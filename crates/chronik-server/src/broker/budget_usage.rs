@@ -1,7 +1,7 @@
-//! How much of each lasting budget a node uses, for `chronik cluster status`, the console and `/metrics`.
+//! Reports a node's usage of its long-lived resource budgets, for `chronik cluster status`, the console and `/metrics`.
 //!
-//! Absent: the memory for requests, responses and codecs, which is full whenever clients are faster than
-//! the node. A long wait for it is a stall (`telemetry::stalls`).
+//! Absent: the memory for requests, responses and codecs, which is used up whenever clients are faster than the node. A
+//! long wait for that memory is reported as a stall (`telemetry::stalls`).
 
 use std::time::Duration;
 
@@ -11,16 +11,16 @@ use prometheus_client::metrics::MetricType;
 
 use super::Broker;
 
-/// A status must not wait for coordinators that a hanging disk blocks.
+/// Limits the wait for the coordinator shards, so that a hanging disk does not block a status request.
 const SHARDS_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// One budget.
+/// The usage and limit of one budget.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BudgetUsage {
     pub(crate) name: &'static str,
     pub(crate) used: u64,
     pub(crate) limit: u64,
-    /// Whether new producers or consumers cannot work once it is used up, or a replica stays out of sync.
+    /// Whether exhausting the budget blocks new producers or consumers, or keeps a replica out of sync.
     pub(crate) is_critical: bool,
     pub(crate) remedy: &'static str,
 }
@@ -121,7 +121,7 @@ impl Broker {
         ]
     }
 
-    /// Only the controller reports the limits of the whole cluster.
+    /// The metadata limits. Only the controller reports those that apply to the whole cluster.
     fn metadata_budgets(&self) -> Vec<BudgetUsage> {
         let (image, config) = (self.image(), &self.config);
         let replicas = image.replica_count(config.node_id);
@@ -140,7 +140,7 @@ impl Broker {
         all
     }
 
-    /// Only while a lack of space keeps every rebuild waiting.
+    /// The disk space for rebuilding replicas. It is reported only while a lack of space blocks every rebuild.
     fn rebuild_budget(&self) -> Option<BudgetUsage> {
         let (needed, room) = (*self.replicas.replication().rebuild_shortage.read())?;
         Some(BudgetUsage {
@@ -152,7 +152,8 @@ impl Broker {
         })
     }
 
-    /// What the logs have and may still take. The files of other programs on the volume are in neither.
+    /// The disk space that the logs use, and the size that they can grow to. The files of other programs on the volume
+    /// count in neither.
     async fn disk_budget(&self) -> Option<BudgetUsage> {
         let usable = self.disk_space.usable(self.disk_space.latest()?);
         let used = self.disk_space.log_bytes().await;
@@ -166,7 +167,7 @@ impl Broker {
     }
 }
 
-/// For `/metrics`.
+/// Adds the gauges of the budgets to a scrape of `/metrics`.
 pub(crate) fn add_metrics(scrape: &mut Scrape, budgets: &[BudgetUsage]) {
     let help = "The used part of a budget, in bytes or entries.";
     let used = scrape.family(MetricType::Gauge, "budget_used", help);

@@ -2,12 +2,12 @@
 //! changes.
 //!
 //! ```text
-//! id 0, epoch 0 ─► full answer, new session at epoch 1      epoch -1 ─► full answer, session closed
-//! id n, epoch e ─► e is the session's: names what changed, answered with what changed, e + 1
+//! id 0, epoch 0 ─► full response, new session at epoch 1      epoch -1 ─► full response, session closed
+//! id n, epoch e ─► if e is the session's epoch: request and response list only changes, next epoch e + 1
 //! ```
 //!
-//! Keeps I14: slots are limited and a session's memory is charged; without room for one the client
-//! gets session id 0, which is always legal. Absent: a session's partitions (`fetch_set`).
+//! Keeps I14: the number of sessions is limited, and a session's memory is charged to a budget. If no slot or memory is
+//! free, the client gets session id 0, which is always legal. Absent: a session's partitions (`fetch_set`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,15 +22,16 @@ use tokio::sync::OwnedMutexGuard;
 use super::fetch_set::FetchSet;
 use crate::resources::memory_budget::Budget;
 
-/// A session idle for this long may make room for another.
+/// A session that is idle for this long may be evicted in favour of a new one.
 const EVICT_AFTER: Duration = Duration::from_secs(120);
 /// A session idle for this long is removed: twice the default of `max.poll.interval.ms`.
 const EXPIRE_AFTER: Duration = Duration::from_secs(600);
 
-/// Locked by the fetch that uses it.
+/// A fetch set, locked by the fetch that is using it.
 type SharedSet = Arc<tokio::sync::Mutex<FetchSet>>;
 
-/// The partitions of a connection's last fetch without a session. librdkafka repeats them in every request.
+/// The partitions of a connection's last fetch without a session. They are kept because librdkafka repeats them in
+/// every request.
 #[derive(Default)]
 pub(crate) struct LastFetch(Mutex<Option<SharedSet>>);
 
@@ -54,7 +55,7 @@ pub(crate) struct FetchSessions {
     slots: usize,
     budget: Budget,
     rng: Rng,
-    /// Dropping a session locks its partitions, so that happens outside this lock.
+    /// Sessions must be dropped outside this lock, because dropping one locks its partitions.
     table: Mutex<BTreeMap<i32, Session>>,
 }
 
@@ -75,12 +76,12 @@ impl FetchSessions {
         }
     }
 
-    /// Sessions open now.
+    /// The number of open sessions.
     pub(crate) fn count(&self) -> usize {
         self.table.lock().len()
     }
 
-    /// Finds or makes the set of a request, and applies the request to it.
+    /// Finds or creates the request's fetch set, and applies the request to it.
     pub(crate) fn begin(
         &self,
         now: Instant,
@@ -93,7 +94,8 @@ impl FetchSessions {
             let mut set = self.advance(now, uses_ids, request)?;
             set.update(&request.topics, &request.forgotten_topics_data);
             if !set.charge(&self.budget) {
-                // Kafka has no error for "no memory"; an unknown session makes the client begin anew.
+                // Kafka has no error for "out of memory", but FETCH_SESSION_ID_NOT_FOUND makes the client start again
+                // with a full fetch.
                 self.remove(id);
                 return Err(ErrorCode::FetchSessionIdNotFound);
             }
@@ -135,7 +137,7 @@ impl FetchSessions {
         })
     }
 
-    /// Removes the sessions of clients that have gone without closing them.
+    /// Removes the sessions that clients have abandoned without closing them.
     pub(crate) fn expire(&self, now: Instant) {
         while self.evict(now, EXPIRE_AFTER) {}
     }
@@ -156,7 +158,7 @@ impl FetchSessions {
         if session.uses_ids != uses_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        // An epoch is not valid before the previous one has its response.
+        // An epoch is not valid until the request with the previous epoch has its response.
         let set = Arc::clone(&session.set)
             .try_lock_owned()
             .map_err(|_| ErrorCode::InvalidFetchSessionEpoch)?;
@@ -195,7 +197,7 @@ impl FetchSessions {
         self.table.lock().remove(&id)
     }
 
-    /// Removes the session that has been idle longest, if that was long enough.
+    /// Removes the least recently used session if it has been idle for at least `idle_min`, and returns whether it did.
     fn evict(&self, now: Instant, idle_min: Duration) -> bool {
         let oldest = self
             .table
@@ -229,7 +231,7 @@ mod tests {
         Instant::from_nanos(0) + Duration::from_secs(seconds)
     }
 
-    /// The session of the response.
+    /// Begins a fetch, and returns the session id of its response.
     fn begin(
         sessions: &FetchSessions,
         seconds: u64,

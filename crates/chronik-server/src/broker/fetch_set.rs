@@ -1,10 +1,13 @@
-//! The partitions that a consumer fetches, with what is known of each, kept from one request to the next (decision 0052).
+//! The partitions that a consumer fetches, with the last known status of each, kept from one request to the next
+//! (decision 0052).
 //!
 //! ```text
 //! a new fetch offset, a change of the partition, new metadata ─► due ─(visit)─► unreported; with a backlog, readable
 //! ```
-//! A set belongs to a fetch session, or to the connection of a client without one. A partition that is not due costs an
-//! incremental fetch nothing, and a full fetch one comparison. Absent: visits and reads (`api/fetch`).
+//! A visit rechecks a partition's errors, offsets and backlog. A set belongs to a fetch session, or to the connection
+//! of a
+//! client without one. A partition that is not due costs nothing in an incremental fetch, and one comparison in a full
+//! fetch. Absent: visits and reads (`api/fetch`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,11 +25,12 @@ use chronik_types::{
 use crate::replica::partition::{Backlog, CurrentLeader, FetchWaiter, Watch};
 use crate::resources::memory_budget::{Budget, Reservation};
 
-/// Charged for each partition: its entry, its key in the index, and its registration with the partition.
+/// The memory charged for each partition: its entry, its key in the index, and its registration with the partition.
 const PARTITION_BYTES: usize = 384;
-/// Charged for a set besides its partitions: the first nodes of its trees.
+/// The memory charged for a set besides its partitions: the first nodes of its B-trees.
 const SET_BYTES: usize = 1024;
-/// All partitions are visited this often, for the few changes that wake no fetch, such as a log that goes offline.
+/// All partitions are visited at this interval, to notice the few changes that wake no fetch, such as a log going
+/// offline.
 const REFRESH: Duration = Duration::from_secs(10);
 
 /// A partition as the client names it: by name before v13, by id from then on.
@@ -37,7 +41,7 @@ pub(crate) struct FetchKey {
     pub(crate) topic: Str,
 }
 
-/// What the client asks of one partition.
+/// The client's fetch parameters for one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Wanted {
     pub(crate) from: Offset,
@@ -74,15 +78,15 @@ impl Offsets {
     };
 }
 
-/// What a visit has found.
+/// The result of a partition's last visit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Status {
     Served(Backlog),
-    /// With the leader, for a client that has asked the wrong node.
+    /// An error, with a leader hint if the client sent its request to the wrong node.
     Failed(ErrorCode, Option<CurrentLeader>),
-    /// The client's last epoch ends at this offset here (KIP-595).
+    /// The client has diverged from this log, where its last epoch ends at this offset (KIP-595).
     Diverged(LeaderEpoch, Offset),
-    /// A replica in the client's rack (KIP-392).
+    /// The client is redirected to this replica in its rack (KIP-392).
     Redirected(NodeId),
 }
 
@@ -99,13 +103,13 @@ impl Status {
 pub(crate) struct Entry {
     pub(crate) key: FetchKey,
     pub(crate) wanted: Wanted,
-    /// Whether `watch` was resolved and authorized on the set's present basis.
+    /// Whether `watch` was resolved and authorized under the set's current [`Basis`].
     pub(crate) is_resolved: bool,
     pub(crate) watch: Option<Watch>,
     pub(crate) cursor: ReadCursor,
     status: Status,
     offsets: Offsets,
-    /// Its index in [`FetchSet::listed`], if it is there.
+    /// The entry's index in [`FetchSet::listed`], if it is listed there.
     listed_index: usize,
 }
 
@@ -119,8 +123,8 @@ impl Entry {
     }
 }
 
-/// Everything besides the partitions themselves that the results of visits depend on. The caller's identity is part of
-/// it, because any connection can use a session's id.
+/// All inputs of a visit other than the partition itself. They include the caller's identity, because any connection
+/// can use a session's id.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Basis {
     pub(crate) metadata: Option<LogIndex>,
@@ -132,7 +136,7 @@ pub(crate) struct Basis {
     pub(crate) rack: Option<Str>,
 }
 
-/// A consumer's partitions. The numbers in its sets are indexes of `entries`.
+/// A consumer's partitions. The `usize` values in its collections are indexes into `entries`.
 #[derive(Default)]
 pub(crate) struct FetchSet {
     entries: Vec<Option<Entry>>,
@@ -143,24 +147,24 @@ pub(crate) struct FetchSet {
     waiter: Arc<FetchWaiter>,
     basis: Option<(Basis, Instant)>,
     due: BTreeSet<usize>,
-    /// The client has not been told their offsets.
+    /// The partitions whose current offsets have not been sent to the client yet.
     unreported: BTreeSet<usize>,
-    /// Those with a backlog.
+    /// The partitions with a backlog.
     readable: BTreeSet<usize>,
-    /// Those that are not served. Every request visits and reports them.
+    /// The partitions that have failed, diverged or been redirected. Every request visits and reports them.
     unserved: BTreeSet<usize>,
     backlog_bytes: usize,
-    /// Where the next incremental fetch starts reading, so that no partition starves.
+    /// The index at which the next incremental fetch starts reading, so that no partition starves.
     start: usize,
     name_bytes: usize,
     charge: Option<Reservation>,
 }
 
 impl FetchSet {
-    /// Takes the partitions of a full fetch. Of a partition that is listed twice, the last mention counts.
+    /// Replaces the set with the partitions of a full fetch. If a partition is listed twice, its last entry counts.
     pub(crate) fn replace(&mut self, topics: &[FetchTopic]) {
         if self.free.len() > self.by_key.len().max(256) {
-            // The consumer has lost most of its partitions in a rebalance.
+            // Start afresh to free memory, because the consumer has lost most of its partitions in a rebalance.
             *self = Self::default();
         }
         let mut listed = self.listed.take().unwrap_or_default();
@@ -205,10 +209,11 @@ impl FetchSet {
 
     fn add(&mut self, topics: &[FetchTopic], mut on_entry: impl FnMut(usize, &mut Entry)) {
         self.retry_unserved();
-        // Clients repeat the order of their partitions, perhaps from another start.
+        // Guess that each partition follows the previous one, because clients keep the order of their partitions and at
+        // most rotate it.
         let mut guess = 0;
         for topic in topics {
-            // A copy of the name does not keep the request's frame in memory.
+            // Copy the name, so that the key does not keep the request's frame in memory.
             let mut key = FetchKey {
                 partition: 0,
                 topic_id: topic.topic_id,
@@ -235,7 +240,7 @@ impl FetchSet {
     fn insert(&mut self, key: FetchKey, wanted: Wanted) -> usize {
         let index = self.free.pop().unwrap_or_else(|| {
             if self.entries.len() == self.entries.capacity() {
-                // Doubling would exceed the charge.
+                // Grow by a quarter, because doubling the capacity would use more memory than is charged.
                 self.entries.reserve_exact(self.entries.len() / 4 + 1);
             }
             self.entries.push(None);
@@ -273,7 +278,8 @@ impl FetchSet {
         self.free.push(index);
     }
 
-    /// Charges the set at its present size. Without room it must not be kept beyond this request (I14).
+    /// Charges the set's current size to the budget. If this returns false, the set must not be kept beyond this
+    /// request (I14).
     pub(crate) fn charge(&mut self, budget: &Budget) -> bool {
         let bytes = SET_BYTES + self.entries.len() * PARTITION_BYTES + self.name_bytes;
         match &mut self.charge {
@@ -303,12 +309,12 @@ impl FetchSet {
         self.due.extend(self.by_key.values());
     }
 
-    /// Has the partitions that are not served visited again.
+    /// Marks the unserved partitions as due for another visit.
     pub(crate) fn retry_unserved(&mut self) {
         self.due.extend(&self.unserved);
     }
 
-    /// The partitions to visit now. The caller must not wait before it has visited all.
+    /// Takes the partitions that are due for a visit. The caller must not wait before it has visited all of them.
     pub(crate) fn take_due(&mut self) -> BTreeSet<usize> {
         let mut due = std::mem::take(&mut self.due);
         due.extend(
@@ -370,7 +376,7 @@ impl FetchSet {
         &self.unserved
     }
 
-    /// An upper bound for all partitions together.
+    /// An upper bound for the total backlog of all partitions.
     pub(crate) const fn backlog_bytes(&self) -> usize {
         self.backlog_bytes
     }
@@ -395,14 +401,14 @@ impl FetchSet {
             .collect()
     }
 
-    /// How many partitions the response has at most.
+    /// The maximum number of partitions in the response.
     pub(crate) fn reported_max(&self) -> usize {
         self.listed
             .as_ref()
             .map_or(self.unreported.len() + self.readable.len(), Vec::len)
     }
 
-    /// The partitions of the response, which count as reported from now on. The next response starts at `next_start`.
+    /// Returns the partitions of the response, and marks them as reported. The next response starts at `next_start`.
     pub(crate) fn report(
         &mut self,
         with_records: impl Iterator<Item = usize>,
@@ -442,7 +448,7 @@ pub(super) mod tests {
             .collect()
     }
 
-    /// Finds a backlog of 10 bytes in each due partition, and returns those visited and those reported.
+    /// Gives each due partition a backlog of 10 bytes, and returns the visited partitions and the reported partitions.
     fn fetch(set: &mut FetchSet, high_watermark: i64) -> (Vec<i32>, Vec<i32>) {
         let due = set.take_due();
         for index in &due {

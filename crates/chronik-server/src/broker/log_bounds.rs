@@ -1,10 +1,10 @@
-//! The log start offset and the high watermark of any partition, for the history of groups' lag.
+//! Finds the log start offset and the high watermark of any partition in the cluster, for the lag history of groups.
 //!
 //! ```text
 //! request:  version u8, list of (topic id, partition i32)
 //! response: version u8, list of optional (log start offset i64, high watermark i64) in the order of the request
 //! ```
-//! A leader gets a request only if this node has no in-sync replica, and if the leader supports level 6 of
+//! A request is sent to the leader only if this node has no in-sync replica, and if the leader supports level 6 of
 //! `chronik.version`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,11 +28,12 @@ const FORMAT: MessageFormat = MessageFormat {
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 
 type Key = (TopicId, PartitionId);
-/// From the log start offset to the high watermark.
+/// The range from the log start offset to the high watermark.
 type Bounds = Range<Offset>;
 
 impl Broker {
-    /// A partition is left out if it is offline, or if its leader does not respond in time.
+    /// Returns the bounds of the partitions. A partition is left out if it is offline, or if its leader does not
+    /// respond in time.
     pub(crate) async fn log_bounds(&self, partitions: BTreeSet<Key>) -> BTreeMap<Key, Bounds> {
         let (image, clock) = (self.image(), &self.env.clock);
         let (mut found, mut remote) = (BTreeMap::new(), BTreeMap::<NodeId, Vec<Key>>::new());
@@ -71,7 +72,7 @@ impl Broker {
         found
     }
 
-    /// Responds to another node.
+    /// Responds to another node's request for log bounds.
     pub(crate) fn serve_log_bounds(&self, body: &[u8]) -> Result<Bytes, String> {
         let keys = FORMAT
             .decode_partitions(body)
@@ -81,8 +82,9 @@ impl Broker {
         Ok(encode_response(&bounds.collect::<Vec<_>>()))
     }
 
-    /// A replica outside the ISR may lack most of the log, so it does not count. The follower of a tiered
-    /// partition takes no record for deleted.
+    /// Returns the bounds of this node's replica. A replica outside the ISR does not count, because it may lack most of
+    /// the log. If only the manifest has a tiered partition's start, a follower reports 0, as if no record were
+    /// deleted.
     fn local_bounds(&self, image: &MetadataImage, (topic, id): Key) -> Option<Bounds> {
         let state = image.topic_by_id(topic)?.partition(id)?;
         let replica = self.replicas.get(topic, id).ok()?;

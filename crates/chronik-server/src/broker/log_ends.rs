@@ -1,10 +1,10 @@
-//! Collects where the replicas of offline partitions end, for an unclean election.
+//! Collects the log ends of the replicas of offline partitions, for an unclean election.
 //!
 //! ```text
 //! request:  version u8, list of (topic id, partition i32)
 //! response: version u8, list of log ends in the order of the request
 //! ```
-//! Nodes are asked only while all running nodes support level 6 of `chronik.version`.
+//! Requests are sent only while all running nodes support level 6 of `chronik.version`.
 //! Absent: the choice among the replicas (`chronik-controller`).
 
 use std::sync::Arc;
@@ -23,12 +23,12 @@ const FORMAT: MessageFormat = MessageFormat {
     what: "a message about log ends",
     version: 0,
 };
-/// The controller elects no leader for a partition of a node that takes longer.
+/// If a node takes longer to respond, the controller elects no leader for that node's partitions.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 
 impl Broker {
-    /// The ends of the running replicas of these offline partitions, or of all; `None` while an older
-    /// node runs.
+    /// Returns the log ends of the running replicas of these offline partitions, or of all offline partitions. Returns
+    /// `None` while a node with an older release is running.
     pub(crate) async fn log_ends(
         self: &Arc<Self>,
         topics: Option<&[(String, Vec<PartitionId>)]>,
@@ -74,7 +74,7 @@ impl Broker {
         Some(ends)
     }
 
-    /// Responds to another node.
+    /// Responds to another node's request for log ends.
     pub(crate) fn serve_log_ends(&self, body: &[u8]) -> Result<Bytes, String> {
         let logs = FORMAT
             .decode_partitions(body)

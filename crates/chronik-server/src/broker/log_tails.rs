@@ -23,10 +23,11 @@ const FORMAT: MessageFormat = MessageFormat {
     version: 0,
 };
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
-/// A log that is more leader epochs behind has not only lost its last moments.
+/// The number of recent leader epochs in a tail. A log that is further behind has lost more than its most recent
+/// writes.
 const EPOCHS_MAX: usize = 8;
 
-/// The tails of the nodes that respond in time.
+/// Returns the log tails from the nodes that respond in time.
 pub(crate) async fn collect(
     node: &Arc<Broker>,
     elections: &[PendingElection],
@@ -90,7 +91,7 @@ fn tail_of(node: &Broker, key: TopicIdPartition) -> LogTail {
     let offsets = log.offsets();
     tail.log_start = offsets.log_start;
     tail.is_intact = log.findings().is_empty();
-    // A replica that is being rebuilt would lead with its old log.
+    // A replica that is being rebuilt reports no epochs, because it would lead with its old log.
     if !log.cleanup_offsets().has_old_log {
         let mut end = offsets.durable_end;
         for (epoch, start) in log.epochs().into_iter().rev().take(EPOCHS_MAX) {

@@ -18,7 +18,7 @@ impl MessageFormat {
         w.bytes.into()
     }
 
-    /// Refuses another version, and bytes after the message.
+    /// Decodes a message. Refuses another version, and trailing bytes.
     pub(crate) fn decode<'a, T>(
         &self,
         bytes: &'a [u8],

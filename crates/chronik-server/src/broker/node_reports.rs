@@ -1,4 +1,4 @@
-//! What a node reports to its peers about itself: its version, its disk, the sizes of its replicas, and its backup.
+//! The report that a node sends to its peers: its version, its disk, the sizes of its replicas, and its backup.
 //!
 //! ```text
 //! request:  version u8, scope u8
@@ -7,8 +7,8 @@
 //!           option lagging partition, age of the round i64, is behind bool, option error,
 //!           list of incomplete topic, list of shortened partition, from version 2 on: restore window i64
 //! ```
-//! Only nodes that have registered with support for level 2 of `chronik.version` are asked, and with
-//! version 1 or 2 only those that support level 11 or 12. The response has the request's version.
+//! Requests go only to nodes that have registered with support for level 2 of `chronik.version`. Version 1 of the
+//! request needs level 11, and version 2 needs level 12. The response has the request's version.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,11 +25,11 @@ use crate::peer::{Channel, PeerApiKey};
 
 const VERSION: u8 = 2;
 
-/// The replicas whose sizes a report has.
+/// Selects the replicas whose sizes a report includes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
     None = 0,
-    /// Those of partitions that are moving, or queued to.
+    /// The replicas of partitions that are moving, or are queued to move.
     Moving = 1,
     All = 2,
 }
@@ -151,7 +151,7 @@ fn read_version(r: &mut Reader<'_>) -> Result<u8, DecodeError> {
     }
 }
 
-/// Answers another node.
+/// Responds to another node's request for a report.
 pub(crate) fn answer(
     broker: &Broker,
     image: &MetadataImage,
@@ -176,13 +176,14 @@ pub(crate) fn level_max(broker: &BrokerRegistration) -> i16 {
     feature.map_or(0, |feature| feature.max)
 }
 
-/// Whether a broker is expected to answer with a report.
+/// Whether a broker is expected to respond with a report.
 pub(crate) fn reports(broker: &BrokerRegistration) -> bool {
     !broker.fenced && level_max(broker) >= ChronikVersion::Operations as i16
 }
 
 impl Broker {
-    /// The reports of this node and of those others that answer within `limit`. Its own has no backup.
+    /// Returns the reports of this node and of the other nodes that respond within `limit`. This node's own report has
+    /// no backup status.
     pub(crate) async fn node_reports(
         &self,
         image: &MetadataImage,

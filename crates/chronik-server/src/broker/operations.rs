@@ -16,8 +16,8 @@ use crate::telemetry::health::Stage;
 const REPORT_MAX: Duration = Duration::from_secs(3);
 
 impl Broker {
-    /// Returns once the controller has recorded the operation and this node has applied it; for a
-    /// change of voters, once the change is complete.
+    /// Submits an operation, and returns once the controller has recorded it and this node has applied it. For a change
+    /// of voters, it waits until the change is complete.
     pub(crate) async fn operate(
         self: &Arc<Self>,
         operation: Operation,
@@ -27,7 +27,7 @@ impl Broker {
         self.operate_for(None, operation, dry_run, timeout_ms).await
     }
 
-    /// As [`Self::operate`], on a client's behalf.
+    /// Like [`Self::operate`], but on a client's behalf.
     pub(crate) async fn operate_for(
         self: &Arc<Self>,
         requester: Option<Requester>,

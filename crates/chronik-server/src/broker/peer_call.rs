@@ -11,10 +11,10 @@ use chronik_types::NodeId;
 use super::Broker;
 use crate::peer::{Channel, PeerApiKey};
 
-/// Longer than the other node's own timeout, so that its response normally arrives first.
+/// This timeout is longer than the other node's own, so that its response normally arrives first.
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Why a peer gave no result. The request may have taken effect all the same.
+/// The reason why a peer returned no result. The request may still have taken effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CallFailed {
     /// The node is fenced or unreachable, or its response is malformed.
@@ -45,7 +45,8 @@ impl Broker {
         }
     }
 
-    /// After a network partition, a new connection works sooner than TCP's retransmissions.
+    /// Closes the connection to a node once that node is fenced. After a network partition, a new connection recovers
+    /// sooner than TCP's retransmissions would.
     pub(crate) async fn hang_up_once_fenced(&self, node: NodeId, channel: Channel) {
         let mut images = self.image.clone();
         drop(images.wait_for(|image| is_fenced(image, node)).await);

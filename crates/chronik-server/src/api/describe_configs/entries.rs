@@ -19,38 +19,39 @@ use chronik_types::{CollectBTree, TopicName};
 
 use crate::telemetry::log_levels::LogLevels;
 
-/// What is shown of each configuration, and of what.
+/// The sources of the configuration values, and the details that the request wants.
 pub(super) struct Entries<'a> {
     pub(super) in_force: InForce<'a>,
     pub(super) log_levels: &'a dyn LogLevels,
-    /// Whether to say every place that a value could come from.
+    /// Whether to list every source that a value could come from.
     pub(super) synonyms: bool,
-    /// Whether to say what a configuration does.
+    /// Whether to include each configuration's documentation.
     pub(super) documentation: bool,
 }
 
-/// Which configurations of a resource are asked for.
+/// The requested configurations of a resource.
 pub(super) struct Wanted<'a>(Option<BTreeSet<&'a str>>);
 
 impl<'a> Wanted<'a> {
-    /// No key at all means every one, as none given does.
+    /// An empty list of keys selects all configurations, just as a null list does.
     pub(super) fn new(keys: Option<&'a [Str]>) -> Self {
         let keys = keys.filter(|keys| !keys.is_empty());
         Self(keys.map(|keys| keys.iter().map(|key| &**key).collect_btree()))
     }
 
     fn has(&self, name: &str) -> bool {
-        // Tools that copy all configurations of a topic would be refused for these.
+        // These two are returned only if requested by name, because a tool that copies all configurations of a topic
+        // would be refused when it sets them.
         let is_listed =
             ![topic_import::PROMOTED, chronik_controller::tiering::STORE].contains(&name);
         (self.0.as_ref()).map_or(is_listed, |names| names.contains(name))
     }
 }
 
-/// One configuration before it is written down.
+/// One configuration before it is converted to the response type.
 struct Entry<'a> {
     name: &'a str,
-    /// `None` for names that no table has.
+    /// `None` for an unknown configuration.
     kind: Option<ConfigType>,
     sensitive: bool,
     read_only: bool,
@@ -84,8 +85,8 @@ impl Entries<'_> {
         }
     }
 
-    /// Everything a broker's configuration could be, the one that counts first: also under the
-    /// names that Kafka falls back to. The default of `min.insync.replicas` depends on `replicas`.
+    /// Lists every candidate value of a broker configuration in order of precedence, including those under the names
+    /// that Kafka falls back to. The default of `min.insync.replicas` depends on `replicas`.
     fn chain<'n>(&self, name: &'n str, replicas: usize) -> Vec<(&'n str, Effective<'_>)> {
         let names = std::iter::once(name).chain(fallbacks(name).iter().copied());
         let settings = self.in_force.settings;
@@ -100,8 +101,8 @@ impl Entries<'_> {
         names.flat_map(found).collect()
     }
 
-    /// The chain of what gives a topic its default. Kafka says nothing of the names it falls back
-    /// to unless somebody has set the first.
+    /// Lists the broker-level values that provide a topic's default. Kafka omits the fallback names unless the primary
+    /// name is set.
     fn chain_of_topic<'n>(&self, name: &'n str, replicas: usize) -> Vec<(&'n str, Effective<'_>)> {
         match self.in_force.settings.value(name) {
             Some(_) => self.chain(name, replicas),
@@ -143,8 +144,8 @@ impl Entries<'_> {
         rows.collect()
     }
 
-    /// Kafka's configurations of a broker, the settings of Chronik alone, and what plug-ins would
-    /// have.
+    /// Lists Kafka's broker configurations, Chronik's own settings, and any other names that are set, such as those
+    /// meant for plug-ins.
     pub(super) fn broker(&self, wanted: &Wanted<'_>) -> Vec<DescribeConfigsResourceResult> {
         let known = BROKER_CONFIGS.iter().map(|row| row.name);
         let known = known.filter(|name| !is_listed_only_when_set(name));
@@ -204,7 +205,7 @@ impl Entries<'_> {
         self.write(entry)
     }
 
-    /// What is set for all brokers.
+    /// Lists the dynamic configurations that are set for all brokers.
     pub(super) fn cluster_default(
         &self,
         wanted: &Wanted<'_>,
@@ -286,7 +287,7 @@ impl Entries<'_> {
         })
     }
 
-    /// The levels of this process's log.
+    /// Lists the log levels of this process.
     pub(super) fn loggers(&self, wanted: &Wanted<'_>) -> Vec<DescribeConfigsResourceResult> {
         let levels = self.log_levels.levels().into_iter();
         let levels = levels.filter(|(name, _)| wanted.has(name));
@@ -300,7 +301,7 @@ impl Entries<'_> {
     }
 }
 
-/// Kafka's listeners always have a name, which may be left out here.
+/// Formats a value as Kafka would. Kafka's listeners always have a name, whereas Chronik's settings may omit it.
 fn as_kafka_writes(name: &str, value: &str) -> Str {
     let endpoints = match name {
         "listeners" | "advertised.listeners" => parse_endpoints(value).ok(),
@@ -320,7 +321,7 @@ fn by_default<'a>(name: &'a str, value: &'a str) -> (&'a str, Effective<'a>) {
     (name, Effective { value, origin })
 }
 
-/// The names that Kafka looks at where the first is not set.
+/// The names that Kafka falls back to if `name` is not set.
 fn fallbacks(name: &str) -> &'static [&'static str] {
     match name {
         "log.retention.ms" => &["log.retention.minutes", "log.retention.hours"],
@@ -331,7 +332,7 @@ fn fallbacks(name: &str) -> &'static [&'static str] {
     }
 }
 
-/// The type of one of our own settings.
+/// Maps the kind of a Chronik setting to Kafka's configuration type.
 fn kind_of(kind: Kind) -> ConfigType {
     match kind {
         Kind::Text | Kind::Path | Kind::Choice(_) => ConfigType::String,

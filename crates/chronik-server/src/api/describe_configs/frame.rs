@@ -1,7 +1,7 @@
 //! Encodes a DescribeConfigs response one resource at a time.
 //!
-//! Keeps I14: a request of a few bytes per resource can ask for gigabytes. Most resources have the
-//! same configurations, so those are encoded once and the frame refers to them repeatedly.
+//! Keeps I14: a request of a few bytes per resource can produce a response of gigabytes. Most resources have the same
+//! configurations, so those are encoded once and the frame refers to them repeatedly.
 //!
 //! ```text
 //! size, correlation id, [tags], throttle time, count, (resource, configurations, [tags])*, [tags]
@@ -15,7 +15,7 @@ use chronik_protocol::generated::describe_configs_response::{
 };
 use chronik_protocol::{EncodeError, Encoder, Message, Rope};
 
-/// What a resource takes in memory besides its own bytes: two chunks and an error code.
+/// The memory overhead of a resource besides its encoded bytes: two chunks and an error code.
 const RESOURCE_BYTES: usize = 256;
 const NO_TAGS: u8 = 0;
 
@@ -51,7 +51,7 @@ impl FrameBuilder {
 
     pub(super) fn push(&mut self, result: &DescribeConfigsResult) -> Result<(), EncodeError> {
         let mut encoder = Encoder::new();
-        // This sets the encoder's version; its bytes are skipped.
+        // Encoding an empty response sets the encoder's version; the bytes that it writes are skipped.
         DescribeConfigsResponse::default().encode(&mut encoder, self.version)?;
         let start = encoder.len();
         encoder.write(&result.error_code)?;
@@ -78,7 +78,7 @@ impl FrameBuilder {
         Ok(())
     }
 
-    /// The whole frame. The caller keeps [`Self::wire_bytes`] well below 2 GiB.
+    /// Returns the whole frame. The caller keeps [`Self::wire_bytes`] well below 2 GiB.
     pub(super) fn finish(self, correlation_id: i32, throttle_time_ms: i32) -> Rope {
         let tags: &[u8] = if self.is_flexible() { &[NO_TAGS] } else { &[] };
         let mut head = Vec::new();

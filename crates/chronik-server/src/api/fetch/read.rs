@@ -13,19 +13,19 @@ use crate::replica::partition::{Partition, ReadRequest, Records, Watch};
 use crate::resources::cold_read_throttle::{ReadSource, TURN, Turn};
 use crate::resources::memory_budget::Reservation;
 
-/// The most bytes of a partition in a response, without its records.
+/// The maximum size of a partition's entry in a response, without its records.
 const PARTITION_HEADER_BYTES: usize = 128;
-/// The least that a fetch reads while others wait for memory.
+/// The lower bound for a fetch's read limit while other fetches wait for memory.
 const SHARE_BYTES_MIN: usize = 64 << 10;
-/// Up to this many bytes of recent records do not queue behind consumers that catch up.
+/// A fetch of up to this many bytes of recent records does not queue behind consumers that are catching up.
 const LIVE_BYTES_MAX: usize = 2 << 20;
-/// Other connections get the thread after this many bytes, because verifying them takes time.
+/// The task yields to other connections after this many bytes, because verifying the records takes time.
 const YIELD_BYTES: usize = 512 << 10;
 
 /// The records of a response.
 #[derive(Default)]
 pub(super) struct Outcome {
-    /// By the partition's index in the set; none is empty.
+    /// The non-empty reads, keyed by the partition's index in the fetch set.
     pub(super) reads: BTreeMap<usize, (Arc<Partition>, Read)>,
     /// Bytes of records.
     pub(super) bytes: usize,
@@ -38,13 +38,13 @@ pub(super) struct Outcome {
     last_served: Option<usize>,
     /// Whether the response has records from the store, so that waiting would add no more.
     has_evicted: bool,
-    /// Set while records are loading from the store: the deadline for waiting.
+    /// The deadline for waiting for evicted records; set while they are loading from the store.
     awaited_until: Option<Instant>,
 }
 
 impl Outcome {
-    /// Until when the fetch waits for evicted records, whatever else it has found. A consumer that fetches seldom
-    /// would otherwise get only local ones.
+    /// The time until which the fetch waits for evicted records, even if it has found other records. Otherwise a
+    /// consumer that fetches rarely would get only local records.
     pub(super) fn awaits_store(&self) -> Option<Instant> {
         self.awaited_until.filter(|_| !self.has_evicted)
     }
@@ -54,8 +54,8 @@ impl Outcome {
         self.passed_over.or_else(|| Some(self.last_served? + 1))
     }
 
-    /// The memory that the response takes until it is sent. Records that are sent from their file take none, so
-    /// consumers that do not read them keep no other consumer waiting.
+    /// Takes the reservation that the response holds until it is sent. Records that are sent from their file need no
+    /// memory, so a consumer that does not read its responses blocks no other consumer.
     pub(super) fn take_memory(&mut self, partitions: usize) -> Option<Reservation> {
         let mut held = self.held.take()?;
         held.shrink_to(
@@ -95,7 +95,7 @@ pub(super) async fn read(visitor: &mut Visitor<'_>, bytes_max: usize) -> Outcome
     outcome
 }
 
-/// The bytes that a response will have at most, and their most expensive source.
+/// Returns the maximum size of the response's records, and the most expensive source that they are read from.
 fn demand(visitor: &Visitor<'_>, readable: &[usize], bytes_max: usize) -> (usize, ReadSource) {
     let (mut wanted, mut source) = (0, ReadSource::Recent);
     for index in readable {
@@ -119,7 +119,8 @@ fn demand(visitor: &Visitor<'_>, readable: &[usize], bytes_max: usize) -> (usize
     (wanted, source)
 }
 
-/// The check follows the read, so no record that was appended after a revocation is returned.
+/// Drops the records of topics that the client may no longer read. This runs after the read, so that no record appended
+/// after a revocation is returned.
 fn drop_revoked(visitor: &mut Visitor<'_>, outcome: &mut Outcome) {
     let context = visitor.context;
     if visitor
@@ -167,8 +168,8 @@ impl Reader<'_, '_> {
         }
         let mut limit = wanted;
         if held.is_none() {
-            // With this limit, even thousands of waiting fetches fit into about one pool. None then has to wait until
-            // all clients before it have read their responses.
+            // With this limit, even thousands of waiting fetches together need about one pool of memory. No fetch then
+            // has to wait until all earlier clients have read their responses.
             let waiters = budget.pressure().waiters() + 1;
             limit = (budget.total() / 8 / waiters)
                 .max(SHARE_BYTES_MIN)
@@ -215,7 +216,7 @@ impl Reader<'_, '_> {
                     .as_ref()
                     .and_then(Watch::partition)
                     .is_some_and(is_old);
-            // After a batch did not fit, skip the partitions that have more to read than the space left.
+            // Once a batch has not fit, skip the partitions whose backlog exceeds the remaining space.
             if is_late || (is_full && is_cut) {
                 outcome.passed_over.get_or_insert(index);
                 continue;
@@ -235,7 +236,7 @@ impl Reader<'_, '_> {
 
     async fn read_partition(&mut self, index: usize, left: usize, outcome: &mut Outcome) {
         let visitor = &mut *self.visitor;
-        // The positions of the last visit may be from before a wait (I2).
+        // Visit the partition again, because the positions from the last visit may predate a wait (I2).
         let Some((partition, positions)) = visitor.visit(index) else {
             return;
         };

@@ -16,10 +16,10 @@ use crate::broker::fetch_set::{Entry, Status};
 use crate::replica::partition::Records;
 use crate::telemetry::clients::Direction;
 
-/// About what a partition takes in a response besides its records.
+/// The approximate size of a partition's entry in a response, without its records.
 const PARTITION_WIRE_BYTES: usize = 40;
 
-/// Also counts the response in the metrics and the client's quota.
+/// Builds the response, and counts it in the metrics and the client's quota.
 pub(super) fn build(
     visitor: &mut Visitor<'_>,
     session_id: i32,
@@ -84,7 +84,7 @@ pub(super) fn build(
     }
 }
 
-/// Adds the leader that it names to `leaders`.
+/// Builds a partition's entry without its records. If the entry has a leader hint, adds that leader to `leaders`.
 fn without_records(
     visitor: &Visitor<'_>,
     entry: &Entry,

@@ -1,4 +1,5 @@
-//! Visits the partitions of a fetch that may have changed: errors, offsets and backlog, without reading records.
+//! Rechecks the partitions of a fetch that may have changed, and updates their errors, offsets and backlog without
+//! reading records.
 
 use std::sync::Arc;
 
@@ -24,9 +25,10 @@ pub(super) struct Visitor<'a> {
     pub(super) isolation: IsolationLevel,
     /// The consumer's rack, if it affects the choice of a replica.
     rack: Option<Str>,
-    /// No newer than the ACLs that the partitions were checked with; `None` if none apply.
+    /// The ACLs as they were before the partitions were checked; `None` if no ACLs apply.
     pub(super) acls: Option<Arc<Acls>>,
-    /// After a wait, a new error comes from this node's own metadata change, and needs no read barrier.
+    /// Whether the fetch has been parked. After that, a new error can only come from a metadata change on this node, so
+    /// it needs no read barrier.
     pub(super) has_waited: bool,
     visits: u64,
 }
@@ -53,7 +55,8 @@ impl<'a> Visitor<'a> {
         isolation: IsolationLevel,
         rack: &Str,
     ) -> Self {
-        // The session stores the rack, so one that no broker has is ignored.
+        // A rack that no broker has is ignored, because the session would otherwise store an arbitrary string from the
+        // client.
         let is_known = || {
             context
                 .node
@@ -76,7 +79,8 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// Brings the set up to date. A backlog is located only if its size decides whether the fetch waits.
+    /// Updates the statuses in the fetch set. A backlog's position in the log is looked up only if its size decides
+    /// whether the fetch waits.
     pub(super) async fn refresh(&mut self, min_bytes: usize) {
         let mut unlocated = self.visit_due();
         if !self.set.unserved().is_empty() {
@@ -98,7 +102,7 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// On a node that is cut off, fails the replicated partitions of a consumer that has read them all.
+    /// On a node that is cut off, fails the replicated partitions once the consumer has read all their records.
     pub(super) fn turn_away(&mut self) {
         let replicated = self.set.indexes().filter_map(|index| {
             let key = self.set.entry(index).watch.as_ref()?.partition()?.key();
@@ -106,7 +110,7 @@ impl<'a> Visitor<'a> {
                 .then_some(index)
         });
         let indexes: Vec<_> = replicated.collect();
-        // No other node has a partition with one replica.
+        // Only replicated partitions count, because no other node can serve a partition with one replica.
         let has_records = indexes.is_empty()
             || indexes
                 .iter()
@@ -118,7 +122,7 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// Returns the partitions whose backlog is not located.
+    /// Visits the partitions that are due, and returns those whose backlog has not been located in the log yet.
     fn visit_due(&mut self) -> Vec<(usize, Arc<Partition>)> {
         let context = self.context;
         self.acls = context.acls();
@@ -153,8 +157,8 @@ impl<'a> Visitor<'a> {
             self.visit_due();
         }
         if !self.past_log_end().is_empty() {
-            // OFFSET_OUT_OF_RANGE resets the consumer's position, and the offset may come from a leader
-            // that has replaced this node.
+            // Confirm the metadata first, because OFFSET_OUT_OF_RANGE resets the consumer's position, and the offset
+            // may come from a newer leader that has replaced this node.
             let is_current = node.confirm_metadata().await;
             self.set.retry_unserved();
             self.visit_due();
@@ -174,7 +178,8 @@ impl<'a> Visitor<'a> {
             })
     }
 
-    /// The partitions with OFFSET_OUT_OF_RANGE although retention has not deleted the offset.
+    /// Returns the partitions that failed with OFFSET_OUT_OF_RANGE although the offset is not below the log start
+    /// offset.
     fn past_log_end(&self) -> Vec<usize> {
         let image = self.context.node.image();
         let is_past_end = |(index, code): &(usize, ErrorCode)| {
@@ -189,7 +194,7 @@ impl<'a> Visitor<'a> {
             .collect()
     }
 
-    /// Updates one partition's status, and returns what a read needs if it has a backlog.
+    /// Updates one partition's status. Returns the partition and its positions if it has records to read.
     pub(super) fn visit(&mut self, index: usize) -> Option<(Arc<Partition>, Positions)> {
         self.visits += 1;
         match self.inspect(index) {
@@ -233,7 +238,7 @@ impl<'a> Visitor<'a> {
         let partition = watch
             .and_then(|watch| watch.arm(self.set.waiter(), index))
             .ok_or(PartitionError::Unknown)?;
-        // Older clients would not know to read from a follower.
+        // Clients before v11 do not support fetching from a follower.
         let positions = if context.version >= 11 {
             partition.readable(wanted.current_epoch)?
         } else {
@@ -262,9 +267,9 @@ impl<'a> Visitor<'a> {
         Ok((partition, positions, status))
     }
 
-    /// The preferred read replica: an in-sync one in the consumer's rack, if the leader is in another. A follower that
-    /// lacks the records names the leader as the replica to read from. It returns no error, because franz-go would then
-    /// stay on the follower until the leader changes.
+    /// Chooses the preferred read replica: an in-sync replica in the consumer's rack, if the leader is in another rack.
+    /// A follower that lacks the records redirects the consumer to the leader. It returns no error, because franz-go
+    /// would then stay on the follower until the leader changes.
     fn preferred_read_replica(&self, partition: &Partition, is_below_log: bool) -> Option<NodeId> {
         let rack = self.rack.as_deref()?;
         let context = self.context;
@@ -331,7 +336,8 @@ fn diverging(
     let Some(last_fetched) = wanted.last_fetched_epoch else {
         return Ok(None);
     };
-    // The epochs of evicted records are not in the log, and every leader has the same records there.
+    // Evicted records cannot diverge, because every leader has the same ones. Their epochs are also not in the local
+    // log.
     if positions.is_evicted(wanted.from) {
         return Ok(None);
     }

@@ -1,8 +1,8 @@
 //! ConsumerGroupDescribe: v0-v1. The epochs, members and assignments of consumer groups (KIP-848).
 //!
-//! Behaviour: a classic group is GROUP_ID_NOT_FOUND, after which admin clients send DescribeGroups. A
-//! group with an assigned topic that the client may not describe is TOPIC_AUTHORIZATION_FAILED.
-//! Version notes: v1 the protocol of each member (KIP-1099).
+//! Behaviour: a classic group gets GROUP_ID_NOT_FOUND, after which admin clients send DescribeGroups. A group with an
+//! assigned topic that the client may not describe gets TOPIC_AUTHORIZATION_FAILED. Version notes: v1 the protocol of
+//! each member (KIP-1099).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -44,7 +44,7 @@ pub(super) async fn describe(
     with_operations: bool,
 ) -> Vec<DescribedGroup> {
     let Placed { by_shard, lost } = placed(context, ids);
-    // No wait for the controller: admin clients describe classic groups through this request too.
+    // This check does not wait for the controller, because admin clients send this request for classic groups too.
     let is_served = is_served(context, protocol);
     let mut groups: Vec<_> = lost
         .into_iter()

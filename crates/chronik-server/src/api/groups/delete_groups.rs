@@ -45,7 +45,7 @@ impl Handler for DeleteGroups {
     }
 }
 
-/// One line for all groups that a request has deleted.
+/// Audits each deleted group, and logs one line for all of them.
 fn tell(context: &Context, results: &[DeletableGroupResult]) {
     let deleted = results.iter().filter(|result| result.error_code == 0);
     let deleted: Vec<&str> = deleted.map(|result| result.group_id.as_str()).collect();

@@ -1,9 +1,8 @@
 //! DescribeGroups: v0-v6. State and members of groups.
 //!
-//! Version notes: v3 authorised operations (KIP-430); v4 static members; v6 an error for a group
-//! that is not there, which older versions call `Dead`.
-//! A tagged field of Chronik's own requests events: all of a single group, or the starts of the latest
-//! rebalances of each of several groups, which keeps the response small.
+//! Version notes: v3 authorised operations (KIP-430); v4 static members; v6 an error for a missing group, which older
+//! versions report as `Dead`. A Chronik tagged field requests group events. A request for one group gets all its
+//! events. A request for several groups gets only the starts of their latest rebalances, to keep the response small.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -19,7 +18,7 @@ use super::super::{Access, Context, Handled, Handler};
 use super::{Placed, expect_reply, placed};
 use crate::coordinator::client_reason;
 
-/// The most rebalances of each group in a response about several groups.
+/// The maximum number of rebalances per group in a response about several groups.
 const REBALANCES_MAX: usize = 10;
 
 pub(in crate::api) struct DescribeGroups;
@@ -79,7 +78,8 @@ impl Handler for DescribeGroups {
     }
 }
 
-/// Chronik's own clients get the groups of all protocols, without the topics that they may not describe.
+/// Fills in the groups that use another protocol than the classic one, for Chronik's own clients. Topics that the
+/// client may not describe are left out.
 async fn add_other_protocols(context: &Context, shard: PartitionId, groups: &mut [DescribedGroup]) {
     let missing = groups
         .iter_mut()
@@ -110,7 +110,7 @@ async fn add_other_protocols(context: &Context, shard: PartitionId, groups: &mut
     }
 }
 
-/// What happened to each of these groups of a shard.
+/// Adds the recent events to each of these groups of a shard.
 async fn add_events(
     context: &Context,
     shard: PartitionId,
@@ -122,7 +122,7 @@ async fn add_events(
             continue;
         }
         let id = group.group_id.clone();
-        // A shard that is being handed over has nothing more to tell.
+        // An error is ignored, because a shard that is moving to another node has no events to return.
         if let Ok(mut events) = context.node.groups.events(shard, id).await {
             if !wants_all {
                 let is_start =

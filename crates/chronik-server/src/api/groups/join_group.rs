@@ -1,6 +1,6 @@
 //! JoinGroup: v0-v9. Joins a group or starts a rebalance. The response waits until the join phase ends.
 //!
-//! Version notes: v1 rebalance timeout; v4 a member id comes first (KIP-394); v5 static members
+//! Version notes: v1 rebalance timeout; v4 a new member must first obtain a member id (KIP-394); v5 static members
 //! (KIP-345); v7 protocol type and a nullable protocol; v8 reason; v9 skip assignment (KIP-814).
 
 use std::ops::RangeInclusive;

@@ -1,6 +1,6 @@
-//! LeaveGroup: v0-v5. Members leave, or are made to.
+//! LeaveGroup: v0-v5. Removes members from a group, at their own or an administrator's request.
 //!
-//! Version notes: v3 many members and static ones, each with an error of its own; v5 reasons.
+//! Version notes: v3 several members per request and static members, each with its own error; v5 reasons.
 
 use std::ops::RangeInclusive;
 

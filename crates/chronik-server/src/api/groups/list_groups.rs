@@ -29,10 +29,11 @@ impl Handler for ListGroups {
             let asked = Request::ListGroups(filter.clone());
             match context.node.groups.ask_shard(shard, asked).await {
                 Ok(reply) => response.groups.extend(expect_reply!(reply, ListGroups)),
-                // Led elsewhere by now, or its log cannot be used: nobody here can tell of its groups,
-                // and Kafka leaves them out too.
+                // Another node leads the shard by now, or its log is unusable. This node cannot list its groups, and
+                // Kafka leaves them out too.
                 Err(ErrorCode::NotCoordinator) => {}
-                // A list with a part missing would be taken for the whole; who asks comes again.
+                // Fail the whole request so that the client retries, because it would mistake a partial list for a
+                // complete one.
                 Err(code) => {
                     return ListGroupsResponse {
                         error_code: code.code(),

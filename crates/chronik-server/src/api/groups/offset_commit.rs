@@ -1,9 +1,8 @@
-//! OffsetCommit: v2-v10. Stores how far a group has read.
+//! OffsetCommit: v2-v10. Stores a group's committed offsets.
 //!
-//! Behaviour: a topic that does not exist fails alone. Answered once the offsets are as durable
-//! as acks=all makes them (I9).
-//! Version notes: v2-v4 retention time; v6 leader epochs; v7 static members; v9 member epochs;
-//! v10 topic ids.
+//! Behaviour: an unknown topic fails without affecting the other topics. The response is sent once the offsets are as
+//! durable as an acks=all write (I9). Version notes: v2-v4 retention time; v6 leader epochs; v7 static members; v9
+//! member epochs; v10 topic ids.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! OffsetDelete: v0. Forgets committed offsets of a group.
+//! OffsetDelete: v0. Deletes committed offsets of a group.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -77,7 +77,8 @@ impl Handler for OffsetDelete {
     }
 }
 
-/// The Java client keeps only one entry for each topic.
+/// Merges the refused partitions into the response's topics, because the Java client keeps only one entry for each
+/// topic.
 fn merge(topics: &mut Vec<OffsetDeleteResponseTopic>, refused: Vec<OffsetDeleteResponseTopic>) {
     let served = topics.iter().enumerate();
     let served: BTreeMap<_, _> = served

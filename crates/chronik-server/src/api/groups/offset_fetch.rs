@@ -1,10 +1,9 @@
-//! OffsetFetch: v1-v10. How far groups have read.
+//! OffsetFetch: v1-v10. Returns the committed offsets of groups.
 //!
-//! Behaviour: an offset that was never committed is -1, without an error. What is answered is
-//! committed: the answer waits for commits under way. With `require_stable`, an offset that an open
-//! transaction may replace is UNSTABLE_OFFSET_COMMIT.
-//! Version notes: v2 all topics and an error of the whole; v5 leader epochs; v7 require stable;
-//! v8 many groups (KIP-709); v9 member epochs; v10 topic ids.
+//! Behaviour: an offset that was never committed is -1, without an error. The response waits for commits in progress,
+//! so it contains only committed offsets. With `require_stable`, an offset that an open transaction may replace gets
+//! UNSTABLE_OFFSET_COMMIT. Version notes: v2 all topics and a top-level error; v5 leader epochs; v7 require stable; v8
+//! many groups (KIP-709); v9 member epochs; v10 topic ids.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -48,7 +47,7 @@ impl Handler for OffsetFetch {
         if context.version >= 8 {
             let (mut groups, mut asked) = (Vec::new(), BTreeSet::new());
             for group in request.groups {
-                // One that is named again is answered once.
+                // A group that is named twice gets one result.
                 if !asked.insert(group.group_id.clone()) {
                     continue;
                 }
@@ -77,7 +76,8 @@ impl Handler for OffsetFetch {
     }
 }
 
-/// `require_stable` is an error if this node cannot fulfil it now.
+/// Fetches one group's offsets. `require_stable` is `Err` if the client requires stable offsets and this node cannot
+/// guarantee them now.
 async fn fetch(
     context: &Context,
     asked: OffsetFetchRequestGroup,
@@ -95,7 +95,7 @@ async fn fetch(
             let key = TopicKey::new(by_id, &asked.name, asked.topic_id);
             let found = match context.resolve_topic(&image, key) {
                 Ok(found) => Some(found),
-                // By name a topic need not exist: offsets outlive it for a while.
+                // A topic that is requested by name need not exist, because its offsets outlive it for a while.
                 Err(ErrorCode::UnknownTopicOrPartition) => None,
                 Err(code) => {
                     unknown.push(failed(asked, code));
@@ -137,7 +137,7 @@ async fn fetch(
     response
 }
 
-/// Admin clients send neither a member id nor an epoch.
+/// Returns the member id and epoch, or `None` for an admin client, which sends neither.
 fn member(asked: &OffsetFetchRequestGroup) -> Option<(Str, i32)> {
     let id = asked.member_id.clone().unwrap_or_default();
     (!id.is_empty() || asked.member_epoch >= 0).then_some((id, asked.member_epoch))
@@ -150,7 +150,7 @@ fn numbers(indexes: &[i32]) -> Vec<PartitionId> {
         .collect()
 }
 
-/// Offsets of topics that are no more have no id to be told by.
+/// Replaces topic names with ids. The offsets of deleted topics are dropped, because those topics have no id.
 fn with_ids(context: &Context, image: &MetadataImage, topics: &mut Vec<OffsetFetchResponseTopics>) {
     topics.retain_mut(
         |answer| match context.visible_topic(image, TopicKey::Name(&answer.name)) {
@@ -181,7 +181,7 @@ fn failed(asked: &OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetchRespo
     }
 }
 
-/// An error of the whole group; v1 can say it only of every partition.
+/// Builds the response for a group-level error. v1 has no field for it, so there every partition gets the error.
 fn refused(
     context: &Context,
     asked: OffsetFetchRequestGroup,
@@ -202,7 +202,7 @@ fn refused(
     }
 }
 
-/// The form before v8.
+/// Converts a group's result to the single-group response of the versions before v8.
 fn of_one(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     let topics = group.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter();

@@ -1,7 +1,8 @@
 //! Matches the regular expression of a consumer against the topics, at a bounded cost (I14).
 //!
-//! Matching takes time linear in the names, and is bounded further by the size of the expression, by a
-//! deadline, and to one expression at a time per node. It runs outside the coordinator's task.
+//! Matching takes time linear in the length of the topic names. Its cost is further bounded by a size limit for the
+//! expression, by a deadline, and by matching one expression at a time per node. It runs outside the coordinator's
+//! task.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -17,10 +18,11 @@ use super::super::Context;
 
 const PATTERN_BYTES_MAX: usize = 16 << 10;
 const COMPILED_BYTES_MAX: usize = 1 << 20;
-/// The longest wait for other expressions, and the longest time for this one.
+/// The limit both for waiting until other expressions are matched and for matching this expression.
 const TIME_MAX: Duration = Duration::from_secs(2);
 
-/// A failure is an error for an expression that `is_new`. Any other keeps its earlier result.
+/// Matches an expression against the topics. A failure is an error only if the expression `is_new`; otherwise the group
+/// keeps its earlier result.
 pub(super) async fn match_topics(
     context: &Context,
     group: &str,
@@ -51,7 +53,7 @@ async fn run(context: &Context, pattern: Str) -> Result<Vec<Str>, Refusal> {
     })?;
     let context = context.clone();
     let matched = task::blocking(move || {
-        // The work holds the permit, because it goes on when the client disconnects.
+        // The blocking task holds the permit, because it keeps running if the client disconnects.
         let _permit = permit;
         let (clock, image) = (&context.node.env.clock, context.node.image());
         let regex = compile(&pattern).map_err(|why| {
@@ -76,7 +78,8 @@ async fn run(context: &Context, pattern: Str) -> Result<Vec<Str>, Refusal> {
     matched.await
 }
 
-/// Captures `\d`, `\p{L}` and the like. It also matches an escaped backslash, which begins no class.
+/// Captures `\d`, `\p{L}` and the like. It also matches an escaped backslash, so that its second half is not mistaken
+/// for the start of a class.
 static NAMED_CLASS: LazyLock<regex::Regex> = LazyLock::new(|| {
     regex::Regex::new(r"\\\\|(\\[dDsSwW]|\\[pP]\{[A-Za-z_]+\})").expect("the expression is valid")
 });
@@ -102,7 +105,7 @@ fn compile(pattern: &str) -> Result<Regex, String> {
             Some(class) => format!("[{}&&[:ascii:]]", class.as_str()),
             None => found[0].to_owned(),
         });
-    // Alone first, because `a)(b` is valid only inside the parentheses.
+    // Compile the bare pattern first, because an invalid one such as `a)(b` would become valid inside the parentheses.
     build(&pattern)?;
     build(&format!("^(?:{pattern})$"))
 }

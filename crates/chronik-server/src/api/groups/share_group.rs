@@ -1,7 +1,7 @@
 //! ShareGroupHeartbeat: v1, and ShareGroupDescribe: v1. The members of share groups (KIP-932).
 //!
-//! Behaviour: every subscribed or assigned topic needs DESCRIBE. A member gets its partitions with its
-//! first heartbeat, because their state is created by the first fetch.
+//! Behaviour: every subscribed or assigned topic needs DESCRIBE. A member gets its partitions with its first heartbeat,
+//! because the state of a share partition is not created until the first fetch.
 
 use std::ops::RangeInclusive;
 

@@ -1,8 +1,9 @@
 //! DescribeShareGroupOffsets: v0-v1, AlterShareGroupOffsets: v0, and DeleteShareGroupOffsets: v0.
 //!
-//! Behaviour: a group has an offset in a partition once a member has fetched from it, or once it is added
-//! to a topic of the group. Changes need a group without members; altering creates a missing group.
-//! Version notes: v1 the lag, which leaves out finished records after the start offset (KIP-1226).
+//! Behaviour: a group has an offset in a partition once a member has fetched from the partition, or once the partition
+//! is added to a topic of the group. Offsets can be changed only while the group has no members; altering them creates
+//! the group if it is missing. Version notes: v1 the lag, which leaves out finished records after the start offset
+//! (KIP-1226).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -58,7 +59,8 @@ impl Handler for DescribeShareGroupOffsets {
         request: Self::Request,
     ) -> Handled<DescribeShareGroupOffsetsResponse> {
         let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
-        // Each group once: one that is named a million times would be copied as often.
+        // Describe each group only once, because a group that is named a million times would otherwise be copied a
+        // million times.
         for wanted in request.groups.iter().filter(|it| seen.insert(&it.group_id)) {
             let described = describe(&context, wanted).await;
             let refusal = described.as_ref().err();

@@ -1,8 +1,8 @@
 //! StreamsGroupDescribe: v0-v1, and StreamsGroupTopologyDescriptionUpdate: v0.
 //!
-//! Behaviour: a group with a topic that the client may not describe is TOPIC_AUTHORIZATION_FAILED.
-//! Version notes: v1 the assignor's name, and the description of the processors (KIP-1331). Kafka stores
-//! that only with a plugin; Chronik responds as Kafka does without one, and never requests it.
+//! Behaviour: a group with a topic that the client may not describe gets TOPIC_AUTHORIZATION_FAILED. Version notes: v1
+//! the assignor's name, and the description of the processors (KIP-1331). Kafka stores that description only if it has
+//! a plugin for it. Chronik responds like Kafka without the plugin, and never requests the description.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,8 +1,8 @@
 //! StreamsGroupHeartbeat: v0-v1. A member of a Streams group joins, reconciles or leaves (KIP-1071).
 //!
-//! Behaviour: every topic of the topology needs DESCRIBE. Missing internal topics are created with the
-//! member's rights and within its quota; the response's status says why that has failed.
-//! Version notes: v1 the acceptable recovery lag as a long, and the status of missing client tags.
+//! Behaviour: every topic of the topology needs DESCRIBE. Missing internal topics are created with the member's
+//! permissions and within its quota; if that fails, the response's status says why. Version notes: v1 the acceptable
+//! recovery lag as a long, and the status of missing client tags.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -20,7 +20,7 @@ use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, TopicName};
 use super::super::{Access, Context, Handled, Handler};
 use super::{ask, check_protocol, client};
 
-/// Shorter than the session and the client's request timeout.
+/// The timeout for creating internal topics. It is shorter than the session timeout and the client's request timeout.
 const CREATE_TIMEOUT_MS: i32 = 5_000;
 
 pub(in crate::api) struct StreamsGroupHeartbeat;
@@ -95,7 +95,7 @@ fn check_topics(context: &Context, topology: &Topology) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The error is the first cause of a failure.
+/// Creates the missing internal topics. The error describes the first failure.
 async fn create(context: &Context, missing: Vec<InternalTopic>) -> Result<(), String> {
     if !context.may(AclOperation::Create, Resource::CLUSTER) {
         for InternalTopic { name, .. } in &missing {
@@ -128,7 +128,7 @@ async fn create(context: &Context, missing: Vec<InternalTopic>) -> Result<(), St
     let mut errors = results
         .into_iter()
         .filter_map(|(name, result)| Some((name, result.err()?)));
-    // Another member may have been faster.
+    // TOPIC_ALREADY_EXISTS is no failure, because another member may have created the topic first.
     match errors.find(|(_, error)| error.code != ErrorCode::TopicAlreadyExists) {
         Some((name, error)) => Err(format!("Creation of {name} failed: {error}")),
         None => Ok(()),

@@ -1,10 +1,9 @@
 //! TxnOffsetCommit: v0-v6. Commits a group's offsets as part of a transaction.
 //!
-//! Behaviour: the offsets are a transactional batch in `__consumer_offsets`, verified with the
-//! transaction's coordinator like any other (I8). The response waits until they are replicated (I9).
-//! Version notes: v2 leader epochs; v3 the consumer's generation and member (KIP-447); v4
-//! TRANSACTION_ABORTABLE; v5 adds the partition to the transaction (KIP-890); v6 topic ids, and the
-//! error codes of member epochs.
+//! Behaviour: the offsets are a transactional batch in `__consumer_offsets`, which is verified with the transaction
+//! coordinator like any other transactional batch (I8). The response waits until the offsets are replicated (I9).
+//! Version notes: v2 leader epochs; v3 the consumer's generation and member (KIP-447); v4 TRANSACTION_ABORTABLE; v5
+//! adds the partition to the transaction (KIP-890); v6 topic ids, and the error codes of member epochs.
 
 use std::ops::RangeInclusive;
 
@@ -118,7 +117,7 @@ async fn commit(
         );
         match checked.await[0] {
             ErrorCode::None => {}
-            // Every client retries this code, and keeps its group coordinator.
+            // Every client retries COORDINATOR_LOAD_IN_PROGRESS without looking up its group coordinator again.
             ErrorCode::CoordinatorNotAvailable | ErrorCode::ConcurrentTransactions => {
                 return Err(ErrorCode::CoordinatorLoadInProgress);
             }
@@ -147,7 +146,7 @@ async fn commit(
 /// Replaces codes that clients of an older version treat as fatal or do not know.
 const fn for_version(code: ErrorCode, version: i16) -> ErrorCode {
     match (code, version) {
-        // KAFKA-7296.
+        // Older clients do not handle COORDINATOR_LOAD_IN_PROGRESS here (KAFKA-7296).
         (ErrorCode::CoordinatorLoadInProgress, ..2) => ErrorCode::CoordinatorNotAvailable,
         (ErrorCode::TransactionAbortable, ..4) => ErrorCode::InvalidTxnState,
         _ => code,

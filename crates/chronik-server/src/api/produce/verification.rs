@@ -1,8 +1,8 @@
-//! Asks the transaction coordinator about the partitions of a transactional Produce request (KIP-890).
+//! Verifies the partitions of a transactional Produce request with the transaction coordinator (KIP-890).
 //!
-//! Below v12 the coordinator verifies that the client has added them; from v12 on it adds them. One
-//! call covers the whole request, and only the partitions where the transaction is not open yet. The
-//! handler waits for it before it appends anything, so no later batch of the connection overtakes.
+//! Below v12 the coordinator verifies that the client has added the partitions; from v12 on it adds them. One call
+//! covers the whole request, and includes only the partitions where the transaction is not open yet. The handler waits
+//! for the call before it appends anything, so that no later batch on the connection can overtake this request.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,8 @@ pub(super) type Batch<'a> = (RequestIndex, TopicId, &'a PartitionProduceData);
 /// The guard or the refusal of each batch. Batches that need neither have no entry.
 pub(super) type Verified = BTreeMap<RequestIndex, Result<VerificationGuard, Rejected>>;
 
-/// The transactional id, if the request has one and any transactional batch. It needs WRITE.
+/// Returns the transactional id if the request has one and contains a transactional batch. The client needs WRITE on
+/// that id.
 pub(super) fn authorized_id<'r>(
     context: &Context,
     request: &'r ProduceRequest,
@@ -44,7 +45,7 @@ pub(super) fn authorized_id<'r>(
     Ok(Some(id))
 }
 
-/// Takes a guard for each batch that would open a transaction, then asks the coordinator.
+/// Takes a guard for each batch that would open a transaction, then verifies those partitions with the coordinator.
 pub(super) async fn verify(
     context: &Context,
     transactional_id: &str,

@@ -1,4 +1,4 @@
-//! What the three ACL APIs share: their preconditions, and Kafka's codes in filters.
+//! The code that the three ACL APIs share: their preconditions, and the decoding of Kafka's codes in filters.
 
 use chronik_controller::acl::{AclFilter, AclOperation, PatternFilter, Permission, ResourceType};
 use chronik_controller::{ApiError, Capability, TypedRequest};
@@ -50,7 +50,7 @@ pub(super) fn filter(wire: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
     })
 }
 
-/// The error of a whole request for each of its items. Only the first few have the message, so that
+/// Repeats a request-level error for each of the request's items. Only the first few copies have the message, so that
 /// the response is no larger than the request.
 pub(super) fn repeated(error: &ApiError, count: usize) -> impl Iterator<Item = ApiError> {
     const MESSAGES_MAX: usize = 100;

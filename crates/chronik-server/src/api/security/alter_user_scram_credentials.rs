@@ -1,9 +1,9 @@
 //! AlterUserScramCredentials: v0. Sets and deletes SCRAM credentials.
 //!
-//! Behaviour: this node derives the stored keys, so the salted password goes no further. As in Kafka,
-//! a request may name each user only once. Unlike in Kafka, a change also deletes the user's other
-//! credential if that one would keep a revoked password: see [`leftovers`]. A restore sends the stored keys
-//! themselves, in Chronik's own tagged fields.
+//! Behaviour: this node derives the stored keys, so the salted password never leaves it. As in Kafka, a request may
+//! name each user only once. Unlike in Kafka, a change also deletes the user's other credential if that credential
+//! would keep a revoked password valid: see [`leftovers`]. A restore sends the stored keys themselves, in Chronik's own
+//! tagged fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -23,9 +23,11 @@ use chronik_types::{CollectBTree, ErrorCode, Principal};
 
 use super::super::{Access, Context, Handled, Handler, message};
 
-/// The client's own timeout governs; this is what Kafka's clients use.
+/// The request has no timeout field, so the client's own timeout applies. This value is the one that Kafka's clients
+/// use.
 const TIMEOUT_MS: i32 = 30_000;
-/// A salt is sent to every client that claims the user's name, and decoys imitate its length.
+/// The salt's length is limited because it is sent to every client that claims the user's name, and decoy salts imitate
+/// its length.
 const SALT_BYTES_MAX: usize = 1024;
 
 pub(in crate::api) struct AlterUserScramCredentials;
@@ -95,8 +97,8 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
         }
     });
     let alterations: Vec<_> = deletions.chain(upsertions).collect();
-    // A deletion's leftover goes first: if the second change fails, the client repeats it and nothing
-    // is left behind. An upsertion's goes last, so that a refused password deletes nothing.
+    // For a deletion, the user's other credential is deleted first: if the second change fails, the client retries and
+    // no credential is left behind. For an upsertion it is deleted last, so that a refused password deletes nothing.
     let before = leftovers(context, &alterations, false);
     let mut after = leftovers(context, &alterations, true);
     if !before.is_empty() {
@@ -114,8 +116,8 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
     Ok(results)
 }
 
-/// The deletions of the credentials that would keep a password which the request's upsertions, or else
-/// its deletions, revoke.
+/// Returns deletions for the users' other credentials that would keep a revoked password valid. `of_upsertions` selects
+/// whether the request's upsertions or its deletions are considered.
 fn leftovers(
     context: &Context,
     alterations: &[ScramAlteration],
@@ -140,7 +142,8 @@ fn leftovers(
         stored.scram(user, other)?;
         let is_leftover = match stored.scram(user, changed) {
             Some(_) => is_plain_alone || (has_scram(changed) && !has_scram(other)),
-            // PLAIN alone would ignore the new credential. A user that adds its own keeps its connection.
+            // If only PLAIN is enabled, it would ignore the new credential in favour of the old one. A user that adds a
+            // credential for itself is exempt, so that it keeps its connection.
             None => {
                 of_upsertions
                     && is_plain_alone
@@ -148,7 +151,7 @@ fn leftovers(
                     && context.principal != Principal::user(user)
             }
         };
-        // The controller refuses a user that is named twice.
+        // Skip a user that is named twice, because the controller refuses its changes.
         (is_leftover && named[user.as_str()] == 1).then(|| ScramAlteration {
             user: user.clone(),
             mechanism: Some(other),

@@ -25,9 +25,10 @@ use chronik_types::{CollectBTree, ErrorCode, Principal, Timestamp, Uuid};
 
 use super::super::{Access, Context, Handled, Handler};
 
-/// The client's own timeout governs; this is what Kafka's clients use.
+/// The requests have no timeout field, so the client's own timeout applies. This value is the one that Kafka's clients
+/// use.
 const TIMEOUT_MS: i32 = 30_000;
-/// The controller limits the renewers' total length; this limits what is sent to it.
+/// Limits the number of renewers that are sent to the controller, which then limits their total length.
 const RENEWERS_MAX: usize = 1000;
 
 pub(in crate::api) struct CreateDelegationToken;
@@ -164,7 +165,7 @@ impl Handler for ExpireDelegationToken {
     }
 }
 
-/// Lets a token expire after a period in milliseconds; a negative one removes it.
+/// Sets a token to expire after a period in milliseconds. A negative period removes the token.
 async fn set_expiry(
     context: &Context,
     verb: &str,
@@ -268,7 +269,7 @@ fn described(
 }
 
 fn check_login(context: &Context) -> Result<(), ErrorCode> {
-    // The token of a single sign-on would outlive its account.
+    // A single sign-on user is refused, because its delegation token could outlive its account.
     if context.principal == Principal::anonymous()
         || context.principal.is_oidc()
         || *context.connection.has_token_login.lock()
@@ -303,14 +304,14 @@ fn user(principal_type: &str, name: &str) -> Result<Principal, ErrorCode> {
     }
 }
 
-/// A random UUID that a command line cannot take for an option.
+/// A random UUID that does not start with a dash, so that a command line cannot mistake it for an option.
 fn new_id() -> String {
     let mut ids = std::iter::repeat_with(|| Uuid::from_random(keys::random()));
     let id = ids.find(|id| !id.starts_with_dash());
     id.expect("the iterator is endless").to_string()
 }
 
-/// A requested period; one that is not positive means the maximum.
+/// Caps a requested period at the maximum. A period that is not positive means the maximum.
 fn capped(requested_ms: i64, max_ms: i64) -> i64 {
     if requested_ms > 0 {
         requested_ms.min(max_ms)

@@ -17,7 +17,7 @@ use chronik_protocol::generated::describe_acls_response::{
 use super::super::{Access, Completed, Context, Handled, Handler, message};
 use super::acl_requests::{check_authorizer, filter};
 
-/// The memory of one ACL in a response besides its texts.
+/// The memory overhead of one ACL in a response, besides its strings.
 const ACL_OVERHEAD_BYTES: usize = 200;
 
 pub(in crate::api) struct DescribeAcls;

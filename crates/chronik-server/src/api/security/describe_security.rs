@@ -1,7 +1,7 @@
 //! DescribeSecurity: v0, Chronik's own. This node's entry points, certificates and weaknesses.
 //!
-//! Behaviour: a certificate is a finding if it expires within the request's time. Release 0.1.0 closes
-//! the connection.
+//! Behaviour: a certificate is reported as a finding if it expires within the request's `expiry_warning_ms`. Release
+//! 0.1.0 closes the connection on this request.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

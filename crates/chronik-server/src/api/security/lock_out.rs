@@ -1,6 +1,8 @@
-//! Keeps the commands, the console, a migration and a restore from taking their own user's right to alter ACLs.
+//! Prevents Chronik's commands, the console, a migration and a restore from removing their own user's permission to
+//! alter ACLs.
 //!
-//! Only the node knows the caller's groups and address. Absent: Kafka's clients, which get Kafka's behaviour.
+//! The check runs on the node, because only the node knows the caller's groups and address. Absent: a check for Kafka's
+//! clients, which get Kafka's behaviour.
 
 use chronik_controller::acl::{
     Acl, AclFilter, AclOperation, Acls, Action, Resource, ResourceType, UNGUARDED_CLIENT_ID,

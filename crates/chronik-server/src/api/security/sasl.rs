@@ -1,9 +1,8 @@
 //! SaslHandshake: v0-v1, and SaslAuthenticate: v0-v2, outside of a login.
 //!
-//! Behaviour: the connection runs a login itself (`listener::kafka::login`). A request arrives here on
-//! a listener without SASL, or after the login, and gets ILLEGAL_SASL_STATE as from Kafka.
-//! Version notes: after SaslHandshake v0 the SASL messages are raw frames. SaslAuthenticate v1 returns
-//! the session's lifetime (KIP-368).
+//! Behaviour: the connection handles a login itself (`listener::kafka::login`). A request reaches these handlers only
+//! on a listener without SASL, or after the login, and gets ILLEGAL_SASL_STATE as in Kafka. Version notes: after
+//! SaslHandshake v0 the SASL messages are raw frames. SaslAuthenticate v1 returns the session's lifetime (KIP-368).
 
 use std::ops::RangeInclusive;
 

@@ -1,8 +1,8 @@
-//! DescribeShareDelivery: v0, Chronik's own. What share groups have had delivered by this node, and whether
-//! they lose dead letters.
+//! DescribeShareDelivery: v0, Chronik's own. Reports this node's deliveries to share groups, and whether the groups are
+//! losing dead letters.
 //!
-//! Behaviour: without a group it lists those whose dead letters have a fault, as ListGroups would show
-//! them: all with Describe on the cluster, and otherwise those that the client may describe.
+//! Behaviour: a request without a group lists the groups that have a dead-letter fault. As in ListGroups, a client with
+//! Describe on the cluster sees all of them, and any other client only the groups that it may describe.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl Handler for DescribeShareDelivery {
         }
         let node = &context.node;
         if request.await_metadata {
-            // Without a controller, this node's metadata is the best there is.
+            // If no controller responds, continue with this node's current metadata.
             let _ = tokio::time::timeout(BARRIER_MAX, node.wait_for_read_barrier()).await;
         }
         let image = node.image();

@@ -1,10 +1,9 @@
-//! ShareFetch: v1-v2. Acknowledges records, and acquires further ones for a member of a share group.
+//! ShareFetch: v1-v2. Acknowledges records, and acquires more records for a member of a share group.
 //!
-//! Behaviour: responds as soon as it has acquired anything, whatever `min_bytes` is. One snapshot
-//! confirms both the acknowledgements and the acquisition. While the coordinator is unavailable the
-//! response is empty, because clients treat coordinator errors of a fetch as fatal. A client over its
-//! quota acquires nothing.
-//! Version notes: v2 an exact record limit (KIP-1206), and the renewal of locks (KIP-1222).
+//! Behaviour: responds as soon as it has acquired any record, regardless of `min_bytes`. A single stored snapshot
+//! confirms both the acknowledgements and the acquisition. While the coordinator is unavailable the response is empty,
+//! because clients treat coordinator errors of a fetch as fatal. A client over its quota acquires nothing. Version
+//! notes: v2 an exact record limit (KIP-1206), and the renewal of locks (KIP-1222).
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -28,7 +27,7 @@ use crate::telemetry::clients::Direction;
 
 /// The pause before another attempt to load a partition's state.
 const LOAD_RETRY: Duration = Duration::from_millis(100);
-/// A parked fetch holds its request's memory, so it ends after this long if others wait for that.
+/// A parked fetch holds its request's memory, so it completes after this time if other requests are waiting for memory.
 const PARKED_UNDER_PRESSURE_MAX: Duration = Duration::from_millis(500);
 /// The acquire mode in which `max_records` applies within a batch too.
 const RECORD_LIMIT: i8 = 1;
@@ -87,7 +86,7 @@ async fn fetch(
     });
     let session = exchange.use_session(epoch, &named, &forgotten.collect::<Vec<_>>());
     if session == Err(ErrorCode::ShareSessionLimitReached) {
-        // Clients retry at once.
+        // Delay the error, because clients retry it at once.
         node.env
             .clock
             .sleep_until(deadline.min(node.env.clock.now() + PARKED_UNDER_PRESSURE_MAX))
@@ -195,7 +194,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// Acquires records of the session's partitions. Returns once it has some or an error, or at the deadline.
+    /// Acquires records from the session's partitions. Returns once it has records or an error, or at the deadline.
     async fn wait_for_records(
         &mut self,
         session: &[(PartitionKey, bool)],
@@ -208,17 +207,18 @@ impl Exchange<'_> {
                 .is_err_and(|(code, _)| may_be_outdated(code.code()))
         };
         if session.iter().any(|it| it.1 && is_outdated(it)) {
-            // The client may have heard of a new topic or leader before this node.
+            // The client may have learned of a new topic or leader before this node.
             node.wait_for_read_barrier().await;
         }
         if !self.unsaved.is_empty() {
-            // The fetches that the acknowledgements have woken waited longer.
+            // Let the fetches that these acknowledgements woke run first, because they have waited longer.
             tokio::task::yield_now().await;
         }
         let yields_from = clock.now() + PARKED_UNDER_PRESSURE_MAX;
         while self.has_session() {
             let (partitions, mut is_complete) = self.load(session).await;
-            // One snapshot must confirm both, so the acknowledgements of a replaced state come first.
+            // One snapshot must confirm both acknowledgements and acquisition. So if a partition's state was replaced,
+            // its pending acknowledgements are saved before records are acquired from the new state.
             let (replaced, partitions): (Vec<_>, Vec<_>) =
                 partitions.into_iter().partition(|new| {
                     let unsaved = self.unsaved.get(&new.key());
@@ -252,10 +252,11 @@ impl Exchange<'_> {
         }
     }
 
-    /// The session's partitions that the client may read here, and whether no others are still to be loaded.
+    /// Loads the session's partitions that the client may read on this node. The flag is false if some of them are not
+    /// loaded yet.
     async fn load(&mut self, session: &[(PartitionKey, bool)]) -> (Vec<Arc<SharePartition>>, bool) {
         let (mut loaded, mut missing) = (Vec::new(), Vec::new());
-        // A right may be revoked while the fetch is parked.
+        // Authorize again, because a permission may be revoked while the fetch is parked.
         let allowed = self
             .context
             .authorize_group(&self.group.id)

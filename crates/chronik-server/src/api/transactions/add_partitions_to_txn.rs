@@ -1,9 +1,9 @@
 //! AddPartitionsToTxn: v0-v5. Adds partitions to a transaction before its producer writes to them.
 //!
-//! Behaviour: all partitions are added or none; beside one that is unknown or denied, the others get
-//! OPERATION_NOT_ATTEMPTED. The response follows the committed record.
-//! Version notes: v2 PRODUCER_FENCED; v4 is for brokers: several transactions, verification only, and
-//! ClusterAction instead of the producer's rights. Chronik's own nodes use the peer protocol.
+//! Behaviour: either all partitions are added or none. If one is unknown or denied, the others get
+//! OPERATION_NOT_ATTEMPTED. The response is sent once the record is committed. Version notes: v2 PRODUCER_FENCED; v4 is
+//! for brokers: several transactions, verification only, and ClusterAction instead of the producer's permissions.
+//! Chronik's own nodes use the peer protocol.
 
 use std::ops::RangeInclusive;
 

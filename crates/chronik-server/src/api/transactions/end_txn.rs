@@ -1,8 +1,8 @@
 //! EndTxn: v0-v5. Commits or aborts a transaction.
 //!
-//! Behaviour: the response follows the committed prepare record, which decides the transaction; the
-//! markers are written afterwards.
-//! Version notes: v2 PRODUCER_FENCED; v5 ends every transaction with a new epoch, and returns it (KIP-890).
+//! Behaviour: the response is sent once the prepare record, which decides the transaction, is committed; the markers
+//! are written afterwards. Version notes: v2 PRODUCER_FENCED; v5 ends every transaction with a new epoch, and returns
+//! it (KIP-890).
 
 use std::ops::RangeInclusive;
 

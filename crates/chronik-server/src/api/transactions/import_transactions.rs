@@ -1,7 +1,7 @@
-//! ImportTransactions: v0, Chronik's own. Takes over transactional ids, with their last outcome, from another cluster.
+//! ImportTransactions: v0, Chronik's own. Imports transactional ids, with their last outcome, from another cluster.
 //!
-//! Behaviour: each id has its own result, and NOT_COORDINATOR at another node than its coordinator. An id that was used
-//! here since is kept.
+//! Behaviour: each id has its own result, which is NOT_COORDINATOR if this node is not its coordinator. An id that has
+//! since been used in this cluster is left unchanged.
 
 use std::ops::RangeInclusive;
 
@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use super::super::{Access, Context, Handled, Handler, message};
 use super::producer;
 
-/// Their records share one commit.
+/// The number of ids that are imported concurrently, so that their records share one commit.
 const IDS_AT_ONCE: usize = 128;
 
 pub(in crate::api) struct ImportTransactions;

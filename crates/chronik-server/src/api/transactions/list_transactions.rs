@@ -1,7 +1,7 @@
 //! ListTransactions: v0-v2. The transactional ids that this node coordinates and that the client may
 //! describe.
 //!
-//! Version notes: v1 a least duration (KIP-994); v2 a regular expression for the whole id (KIP-1152).
+//! Version notes: v1 a minimum duration (KIP-994); v2 a regular expression for the whole id (KIP-1152).
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -19,7 +19,7 @@ use regex::{Regex, RegexBuilder};
 use super::super::{Access, Context, Handled, Handler};
 use super::resource;
 
-/// States of Kafka that are never stored: valid in a filter, but they match nothing.
+/// Kafka's transaction states that are never stored. They are valid in a filter, but match nothing.
 const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 /// Limits of a pattern's text and of its compiled form.
 const PATTERN_BYTES_MAX: usize = 4 << 10;
@@ -87,7 +87,7 @@ fn parse_state(name: &str) -> Option<TransactionState> {
     states.find(|state| state.as_str() == name)
 }
 
-/// A regular expression that must match a whole id.
+/// Compiles a regular expression that must match a whole id.
 fn compile(pattern: &str) -> Option<Regex> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return None;
@@ -98,7 +98,7 @@ fn compile(pattern: &str) -> Option<Regex> {
             .build()
     };
     let pattern = translate(pattern, Dialect::Re2);
-    // Alone first, because `a)(b` is valid only inside the parentheses.
+    // Compile the bare pattern first, because an invalid one such as `a)(b` would become valid inside the parentheses.
     build(&pattern).ok()?;
     build(&format!("^(?:{pattern})$")).ok()
 }
