@@ -24,18 +24,18 @@ pub use self::role::Role;
 pub use self::ruling::{Action, AuthorizerConfig, Ruling, authorize, authorize_any_topic_write};
 pub use self::set::Acls;
 
-/// With this client id, `chronik acl` locks its own user out on purpose.
+/// The client id that `chronik acl` uses for a change that deliberately locks out its own user.
 pub const UNGUARDED_CLIENT_ID: &str = "chronik-unguarded";
 
 /// The only name of the cluster resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
-/// As a literal resource name, every resource of the type; as a host, every address.
+/// As a literal resource name it matches every resource of the type, and as a host every address.
 pub const WILDCARD: &str = "*";
 /// The principal of an ACL that applies to every client.
 pub const WILDCARD_PRINCIPAL: &str = "User:*";
 
-/// The wildcard whose ALLOW applies to a principal. A provider may admit anybody, so its accounts have their own.
-/// A DENY of [`WILDCARD_PRINCIPAL`] applies to them too.
+/// The wildcard principal whose ALLOW ACLs apply to `principal`. OIDC accounts have their own wildcard, because an
+/// identity provider may admit anyone. A DENY for [`WILDCARD_PRINCIPAL`] applies to them too.
 #[must_use]
 pub fn allowing_wildcard(principal: &Principal) -> &'static str {
     if principal.is_oidc() {
@@ -56,7 +56,7 @@ macro_rules! coded {
         }
 
         impl $kind {
-            /// Every value, by code.
+            /// Every value, in the order of the codes.
             pub const VALUES: &[Self] = &[$(Self::$variant,)*];
 
             /// The code in Kafka's protocol.
@@ -65,7 +65,7 @@ macro_rules! coded {
                 self as i8
             }
 
-            /// `None` for UNKNOWN, for the codes that only filters have, and for unassigned codes.
+            /// Returns `None` for UNKNOWN, for the codes that only filters have, and for unassigned codes.
             #[must_use]
             pub const fn from_code(code: i8) -> Option<Self> {
                 match code {
@@ -195,7 +195,7 @@ impl ResourceType {
 pub struct Resource<'a> {
     /// Its type.
     pub resource_type: ResourceType,
-    /// Its name; it need not exist.
+    /// The resource's name. The resource need not exist.
     pub name: &'a str,
 }
 
@@ -203,7 +203,8 @@ impl<'a> Resource<'a> {
     /// The cluster.
     pub const CLUSTER: Self = Self::new(ResourceType::Cluster, CLUSTER_NAME);
 
-    /// Any resource. A delegation token's name is its id, and a user's its principal (`User:NAME`).
+    /// Creates a resource of any type. A delegation token's name is its id, and a user's name is its principal
+    /// (`User:NAME`).
     #[must_use]
     pub const fn new(resource_type: ResourceType, name: &'a str) -> Self {
         Self {
@@ -225,7 +226,7 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// One rule (Kafka: `AclBinding`). Its fields are its identity.
+/// One rule (Kafka: `AclBinding`). It has no id: two ACLs are the same if all fields are equal.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Acl {
     /// The type of the resources that it covers.
@@ -245,7 +246,7 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// `None` if a code is unknown.
+    /// Converts from the protocol's form. Returns `None` if a code is unknown.
     #[must_use]
     pub fn from_binding(binding: AclBinding) -> Option<Self> {
         Some(Self {
@@ -259,7 +260,7 @@ impl Acl {
         })
     }
 
-    /// With the codes of the protocol.
+    /// Converts to the protocol's form, which has numeric codes.
     #[must_use]
     pub fn binding(&self) -> AclBinding {
         AclBinding {
@@ -273,25 +274,26 @@ impl Acl {
         }
     }
 
-    /// The size of its texts, which counts towards [`Acls::TEXT_BYTES_MAX`].
+    /// The total length of the name, principal and host, which counts towards [`Acls::TEXT_BYTES_MAX`].
     #[must_use]
     pub fn text_bytes(&self) -> usize {
         self.name.len() + self.principal.len() + self.host.len()
     }
 
-    /// Whether its host is empty, or has a slash and is no network. A cluster does not store such an ACL any more.
+    /// Whether the host is empty, or has a slash but is not a valid network. A cluster rejects new ACLs with such a
+    /// host.
     #[must_use]
     pub fn has_invalid_host(&self) -> bool {
         is_invalid_host(&self.host)
     }
 
-    /// Whether its principal is a group, which only the claim of a token can match.
+    /// Whether the principal is a group, which only the groups claim of a token can match.
     #[must_use]
     pub fn is_of_group(&self) -> bool {
         self.principal.starts_with(Groups::PREFIX)
     }
 
-    /// Whether a login can yield a principal of its type.
+    /// Whether the principal has a type that authentication can produce.
     #[must_use]
     pub fn has_known_principal_type(&self) -> bool {
         ["User:", Groups::PREFIX, Principal::OIDC_PREFIX]
@@ -299,7 +301,7 @@ impl Acl {
             .any(|prefix| self.principal.starts_with(prefix))
     }
 
-    /// Why it can apply to no request; `None` if it can.
+    /// Returns the reason why this ACL can never match a request, or `None` if it can match.
     #[must_use]
     pub fn why_unmatchable(&self) -> Option<&'static str> {
         let is_wildcard = self.pattern_type == PatternType::Literal && self.name == WILDCARD;
@@ -321,7 +323,7 @@ impl Acl {
         }
     }
 
-    /// Whether its pattern covers the resource of its type that has this name.
+    /// Whether the ACL's pattern matches this resource name. The caller checks the resource type.
     fn covers(&self, name: &str) -> bool {
         match self.pattern_type {
             PatternType::Literal => self.name == name || self.name == WILDCARD,
@@ -330,7 +332,7 @@ impl Acl {
     }
 }
 
-/// Whether a host is empty, or has a slash and is no network.
+/// Whether a host is empty, or has a slash but is not a valid network.
 #[must_use]
 pub fn is_invalid_host(host: &str) -> bool {
     host.is_empty() || (host.contains('/') && Network::parse(host).is_none())

@@ -1,7 +1,7 @@
 //! The next step for an operator whose cluster has nodes that are down.
 //!
-//! Partitions without a leader come first, because no replica can move without one. Each command either
-//! succeeds or is refused with a further step, so repeating this ends in a healthy cluster
+//! Partitions without a leader come first, because no replica can move without a leader. Each advised command either
+//! succeeds or is rejected with a further step, so following the advice repeatedly ends in a healthy cluster
 //! (`controller/tests/losses.rs`). Absent: a cluster without a controller, which needs a recovery first.
 
 use std::collections::BTreeSet;
@@ -12,27 +12,28 @@ use crate::image::{MetadataImage, TopicImage};
 use crate::intent::Drain;
 
 impl MetadataImage {
-    /// What to do next, with its command in backticks; `None` if no node is down, or only waiting helps.
+    /// The operator's next step, with its command in backticks. Returns `None` if no node is down, or if only waiting
+    /// helps.
     #[must_use]
     pub fn advice(&self, voters: &BTreeSet<NodeId>) -> Option<String> {
         self.offline_advice()
             .or_else(|| self.removal_advice(voters))
     }
 
-    /// For partitions without a leader.
+    /// The advice for partitions without a leader.
     pub(crate) fn offline_advice(&self) -> Option<String> {
         let (mut lost, mut holders, mut behind) = (0, BTreeSet::new(), 0);
         let states = self.topics().flat_map(TopicImage::partitions);
         for (_, state) in states.filter(|(_, state)| state.leader.is_none()) {
             if state.replicas.iter().any(|node| self.is_active(*node)) {
-                // A running eligible replica is about to be elected.
+                // A partition with a running ELR member needs no advice, because that replica is about to be elected.
                 behind += usize::from(!state.elr.iter().any(|node| self.is_active(*node)));
             } else {
                 lost += 1;
                 holders.extend(state.replicas.iter().copied());
             }
         }
-        // First, because an election of all partitions would fail for these.
+        // Partitions without a running replica come first, because an election of all partitions would fail for them.
         if lost > 0 {
             let holders = ids(&holders);
             return Some(format!(
@@ -50,7 +51,7 @@ impl MetadataImage {
         })
     }
 
-    /// For a cluster in which every running node is being drained or removed.
+    /// The advice for a cluster in which every running node is being drained or removed.
     pub(crate) fn undrain_advice(&self) -> Option<String> {
         let draining = self.draining_nodes().find(|node| self.is_active(*node));
         let node = draining.filter(|_| self.brokers_for_replicas().next().is_none())?;
@@ -89,7 +90,7 @@ impl MetadataImage {
     }
 }
 
-/// As the command line takes them.
+/// Joins node ids with commas, as the command line expects them.
 pub(crate) fn ids<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
     let ids: Vec<_> = nodes.into_iter().map(ToString::to_string).collect();
     ids.join(",")

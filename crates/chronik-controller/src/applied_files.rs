@@ -1,12 +1,13 @@
 //! What the files of `chronik.apply` have declared so far, so that a start applies only their changes (decision 0061).
 //!
-//! An item is one setting, ACL, password or the like, with digests as its key and its value. Its history is a
-//! configuration of the metadata log, which no client can read:
+//! An item is one setting, ACL, password or the like; its key and its value are digests. Each item's history is stored
+//! as a configuration of the metadata log, which no client can read:
 //!
 //! ```text
 //! chronik.applied.KEY = 1;VALUE,...;NODE=VALUE,...
 //! ```
-//! These are the version, the applied values with the current one first, and what each node's files last had.
+//! The parts are the format version, the applied values with the current one first, and the last value in each node's
+//! files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,17 +22,17 @@ use crate::request::{AlterConfigOp, ConfigAlteration};
 /// Values by their keys.
 pub type Items = BTreeMap<String, String>;
 
-/// In place of a value: the files list all items whose keys begin with this one.
+/// A marker in place of a value. It means that the files list all items whose keys begin with the marker's key.
 pub const COMPLETE: &str = "*";
-/// Begins the value of a password or an ALLOW. A start never returns to a former one.
+/// The prefix of the value of a password or an ALLOW. A start-up never reverts such an item to a former value.
 pub const ONCE: &str = "p";
 
 const ABSENT: &str = "-";
 const PREFIX: &str = "chronik.applied.";
-/// Followed by the id of a node that has recorded all its items.
+/// The prefix of a key that marks a node as having recorded all its items. The node id follows it.
 const NODE: &str = "node.";
 const RESTORED: &str = "restored";
-/// Its value is the salt of a restored cluster, which continues the histories of its backup.
+/// The key of the salt in a restored cluster, which continues the histories of its backup.
 const SALT: &str = "salt";
 const VALUES_MAX: usize = 16;
 const ITEMS_MAX: usize = 500_000;
@@ -70,7 +71,8 @@ impl<'a> History<'a> {
         )
     }
 
-    /// A removal or a former value is a change only on a node that had the current value. Elsewhere the file is old.
+    /// Whether `value` in a node's files is a change to apply. A removal or a former value counts only if that node's
+    /// files last had the current value; otherwise they are merely outdated.
     fn is_change(&self, node: &str, value: &str) -> bool {
         let current = self.values.first().copied().unwrap_or(ABSENT);
         let before = self.of_nodes.get(node).copied();
@@ -78,7 +80,7 @@ impl<'a> History<'a> {
         is_new || (value != current && before == Some(current) && !value.starts_with(ONCE))
     }
 
-    /// `node` is empty for `chronik apply`, which applies every value.
+    /// Adds a value to the history. `node` is empty for `chronik apply`, which applies every value.
     fn record(mut self, node: &'a str, value: &'a str) -> Self {
         if node.is_empty() || self.is_change(node, value) {
             self.values.retain(|former| *former != value);
@@ -103,7 +105,7 @@ pub enum Author {
     Restore,
 }
 
-/// The histories in an image.
+/// A view of the items' histories in a metadata image.
 #[derive(Clone, Copy, Debug)]
 pub struct AppliedFiles<'a>(pub &'a MetadataImage);
 
@@ -143,7 +145,7 @@ impl<'a> AppliedFiles<'a> {
         items.keys().any(|key| self.get(key).is_some())
     }
 
-    /// For the digests of passwords.
+    /// The salt for the digests of passwords.
     #[must_use]
     pub fn salt(self) -> String {
         let restored = History::parse(self.get(SALT))
@@ -155,8 +157,8 @@ impl<'a> AppliedFiles<'a> {
             .unwrap_or_default()
     }
 
-    /// The items that give another cluster these histories if it records them in this order. Each has the salt. What the
-    /// nodes last had is left out, because they are gone.
+    /// The sets of items that recreate these histories in another cluster, if it records them in this order. Each set
+    /// includes the salt. The last values of the nodes are left out, because those nodes are gone.
     #[must_use]
     pub fn rounds(self) -> Vec<Items> {
         let mut rounds = Vec::<Items>::new();
@@ -172,12 +174,14 @@ impl<'a> AppliedFiles<'a> {
         rounds
     }
 
-    /// Whether the items are a backup's, and this cluster's nodes have recorded files with a salt of their own.
+    /// Whether the items come from a backup, and this cluster's nodes have already recorded files with a different
+    /// salt.
     fn has_other_salt(self, items: &Items) -> bool {
         self.exist() && items.get(SALT).is_some_and(|salt| *salt != self.salt())
     }
 
-    /// Whether an older release or the cluster of a backup may have applied this node's files.
+    /// Whether this node's files may have been applied without a history, by an older release or in the cluster that a
+    /// backup came from.
     #[must_use]
     pub fn are_unrecorded(self, node: NodeId) -> bool {
         let is_upgraded =
@@ -188,7 +192,7 @@ impl<'a> AppliedFiles<'a> {
     /// Replaces each [`COMPLETE`] with the known items that the files lack.
     fn with_absent(self, items: &'a Items) -> BTreeMap<&'a str, &'a str> {
         let mut all = BTreeMap::new();
-        // A prefix precedes its items.
+        // A prefix sorts before its items, so the items that the files list overwrite `ABSENT`.
         for (key, value) in items {
             if value == COMPLETE {
                 all.extend(self.below(key).into_iter().map(|(key, _)| (key, ABSENT)));
@@ -209,7 +213,7 @@ impl<'a> AppliedFiles<'a> {
             .collect_btree()
     }
 
-    /// The requests that record items, in order; none if nothing is new.
+    /// The configuration changes that record the items, in order. The list is empty if nothing is new.
     #[must_use]
     pub fn alterations(self, author: Author, items: &'a Items) -> Vec<ConfigAlteration> {
         let (node, mark) = match author {
@@ -242,7 +246,7 @@ impl<'a> AppliedFiles<'a> {
         ops.chunks(ITEMS_PER_ALTERATION).map(alteration).collect()
     }
 
-    /// The new value, if there is one. `Append` continues a history.
+    /// The value that `op` would store, or `None` if it changes nothing. `Append` adds to a history.
     fn after(self, name: &str, op: &AlterConfigOp) -> Option<String> {
         let stored = self.get(name.strip_prefix(PREFIX)?);
         let new = match op {
@@ -256,7 +260,8 @@ impl<'a> AppliedFiles<'a> {
         (Some(new.as_str()) != stored).then_some(new)
     }
 
-    /// An older controller refuses the histories, and an older broker would let a client write them.
+    /// Fails while a node runs an older release: an older controller rejects the histories, and an older broker would
+    /// let a client write them.
     pub fn check_support(self) -> ItemResult<()> {
         match self.0.running_node_without(ChronikVersion::AppliedFiles) {
             Some(node) => Err(ApiError::new(
@@ -269,7 +274,8 @@ impl<'a> AppliedFiles<'a> {
         }
     }
 
-    /// The controller continues the histories, because nodes that start together record the same items.
+    /// The metadata records for an alteration. The controller, not the sender, extends the histories, because nodes
+    /// that start together record the same items.
     pub(crate) fn records(self, alteration: &ConfigAlteration) -> ItemResult<Vec<MetadataRecord>> {
         self.check_support()?;
         if self
@@ -305,7 +311,7 @@ pub fn is_valid(key: &str, value: &str) -> bool {
         .all(|text| (1..=TEXT_BYTES_MAX).contains(&text.len()))
 }
 
-/// Whether a resource holds the histories, so that no client may name it.
+/// Whether this is the resource that holds the histories. No client may access it.
 #[must_use]
 pub fn is_store(resource: &ConfigResource) -> bool {
     *resource == metadata_log()
@@ -325,7 +331,8 @@ mod tests {
 
     #[test]
     fn only_a_newer_decision_is_a_change() {
-        // `NODE=VALUE` is a start, `=VALUE` the command, and `!` marks a start that applies the value.
+        // `NODE=VALUE` is a node's start-up, `=VALUE` is `chronik apply`, and `!` marks a start-up that applies the
+        // value.
         for steps in [
             "1=a! 1=a 2=a 2=b! 1=a 3=a 1=b",
             "1=a! 2=a 1=-! 2=a 2=- 2=a!",

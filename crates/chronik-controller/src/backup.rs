@@ -1,4 +1,4 @@
-//! What the backup asks of the metadata: which topics it takes, and which were deleted.
+//! The metadata queries of the backup: which topics it includes, and which were deleted.
 
 use chronik_types::{LogIndex, TopicName};
 
@@ -6,21 +6,24 @@ use crate::image::{BrokerRegistration, MetadataImage};
 use crate::record::ConfigResource;
 use crate::registry_topic::is_true;
 
-/// The topic configuration with which a topic opts out.
+/// The topic configuration with which a topic opts out of the backup.
 pub const ENABLED: &str = "chronik.remote.backup";
 
 impl MetadataImage {
-    /// The coordinators' topics are not: the backup has the groups' offsets instead.
+    /// Whether the backup includes a topic. It excludes the coordinators' topics, and stores the groups' offsets
+    /// instead.
     #[must_use]
     pub fn is_backed_up(&self, topic: &TopicName) -> bool {
         let enabled = self.config(&ConfigResource::Topic(topic.clone()), ENABLED);
         !topic.is_internal() && enabled.is_none_or(is_true)
     }
 
-    /// Whether this image has every entry of an earlier one, so that a topic that it lacks was deleted.
+    /// Whether this image includes every entry of `earlier`. Only then does a missing topic mean that the topic was
+    /// deleted.
     ///
-    /// A quorum recovery may have dropped entries, and says so. A rollback of all disks shows in a shorter
-    /// log, or in the registrations after it, which have the indexes of other entries.
+    /// A quorum recovery may drop entries, and is detected because the image records it. A rollback of all disks is
+    /// detected by a shorter log, or by later broker registrations whose indexes belonged to other entries in
+    /// `earlier`.
     #[must_use]
     pub fn continues(&self, earlier: &Self) -> bool {
         let is_known = |broker: &BrokerRegistration| {

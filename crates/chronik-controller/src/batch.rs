@@ -1,9 +1,9 @@
-//! One decision batch: requests decided one after the other on a scratch image, one entry out.
+//! A decision batch: requests are decided one after the other on a scratch image, and their records become one log
+//! entry.
 //!
-//! Keeps I15: the scratch starts from the image that the last decision left, each success is folded
-//! in before the next request is decided, and the entry names the decision it rests on. A refused
-//! or validate-only request leaves no trace. A batch that is full refuses more, and the rest is
-//! decided again in the next one.
+//! Keeps I15: the scratch image starts as the image after the last decision, each successful request is applied to it
+//! before the next is decided, and the entry names the decision that it is based on. A rejected or validate-only
+//! request changes nothing. A full batch takes no more requests, and the remaining ones are decided in the next batch.
 //!
 //! A change of a broker touches all its partitions and may exceed one entry. It is then split: the
 //! batch takes as many of its records as fit, and deciding it again yields the rest. The records are
@@ -21,14 +21,14 @@ use crate::record::MetadataRecord;
 use crate::request::ControllerRequest;
 use crate::response::ControllerResponse;
 
-/// A batch that has no room for all of a request's records.
+/// The error when a request's records do not all fit into the batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchFull {
-    /// Whether no batch could hold them, so that trying again is of no use.
+    /// Whether the records would not fit into an empty batch either, so that a retry is useless.
     pub never_fits: bool,
 }
 
-/// A batch in the making.
+/// A batch that is being built.
 #[derive(Debug)]
 pub struct DecisionBatch<'a> {
     controller: &'a Controller,
@@ -37,12 +37,12 @@ pub struct DecisionBatch<'a> {
     scratch: MetadataImage,
     records: Vec<MetadataRecord>,
     bytes: usize,
-    /// [`MetadataEntry::MAX_LEN`]; less in tests.
+    /// The size limit of the entry: [`MetadataEntry::MAX_LEN`], or less in tests.
     pub(crate) bytes_max: usize,
 }
 
 impl<'a> DecisionBatch<'a> {
-    /// An empty batch on `image`, which must contain a decision: the barrier at least.
+    /// Creates an empty batch on `image`, which must contain at least one decision, such as the barrier.
     #[must_use]
     pub fn new(controller: &'a Controller, image: &MetadataImage) -> Self {
         Self {
@@ -58,7 +58,7 @@ impl<'a> DecisionBatch<'a> {
         }
     }
 
-    /// Decides a request and folds its records in.
+    /// Decides a request and adds its records to the batch.
     pub fn decide(
         &mut self,
         request: &ControllerRequest,
@@ -82,7 +82,7 @@ impl<'a> DecisionBatch<'a> {
         })
     }
 
-    /// Folds records in until the entry is full.
+    /// Adds records to the entry and replays them on the scratch image, until the entry is full.
     fn fill(&mut self, records: Vec<MetadataRecord>) {
         let mut delta = MetadataDelta::default();
         for record in records {
@@ -108,7 +108,7 @@ impl<'a> DecisionBatch<'a> {
         self.records.is_empty()
     }
 
-    /// The index that answers assume; see [`ControllerResponse::settle`].
+    /// The log index that the responses assume for the entry; see [`ControllerResponse::settle`].
     #[must_use]
     pub const fn assumed(&self) -> LogIndex {
         self.assumed
@@ -121,7 +121,7 @@ impl<'a> DecisionBatch<'a> {
     }
 }
 
-/// Whether the number of the request's records is that of a broker's partitions.
+/// Whether the request yields a record for each partition of a broker, and so may be split across entries.
 const fn is_splittable(request: &ControllerRequest) -> bool {
     matches!(
         request,

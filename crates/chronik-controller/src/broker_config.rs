@@ -3,12 +3,16 @@
 //! ```text
 //! name, type, default (null: none), legal values, mode, sensitive, effect here, meaning
 //! ```
-//! Legal values: `-` any, `MIN..MAX` with either end open, `gzip` its levels, `in:` one of these
-//! words, `list:` a list of them. Mode: when Kafka lets a running broker change it. Effect: at once
-//! (`dynamic:keeps` or `dynamic:can-delete`, see [`Hazard`]), at the node's start (`start`), or the word of the reason why there is none. Defaults
-//! are Kafka's, but where `docs/compatibility.md` says otherwise. Of what only Kafka's pluggable parts
-//! read there is a list of names, with the reason why they do nothing here.
-//! Absent: values; and the settings of Chronik alone, which are the server's, unless they change live.
+//! - Legal values: `-` for any, `MIN..MAX` with either end optional, `gzip` for gzip's levels, `in:` for one of the
+//!   words
+//!   that follow, `list:` for a list of them.
+//! - Mode: how Kafka lets a running broker change the configuration.
+//! - Effect: immediate (`dynamic:keeps` or `dynamic:can-delete`, see [`Hazard`]), at the node's start (`start`), or a
+//!   keyword for the reason why it has none.
+//!
+//! Defaults are Kafka's, except where `docs/compatibility.md` says otherwise. A separate list names the configurations
+//! that only Kafka's plug-ins read, with the reason why they have no effect here.
+//! Absent: values; and Chronik's own settings, which belong to the server unless they can change at run time.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -27,7 +31,7 @@ pub enum UpdateMode {
     ReadOnly,
     /// For one broker at a time.
     PerBroker,
-    /// As [`Self::PerBroker`], and only below the prefix of a listener.
+    /// Like [`Self::PerBroker`], but only with a listener prefix.
     PerListener,
     /// For one broker or for all.
     ClusterWide,
@@ -46,16 +50,16 @@ pub struct BrokerConfig {
     pub mode: UpdateMode,
     /// Whether its value is never shown.
     pub sensitive: bool,
-    /// Whether it does something here.
+    /// Whether and when it takes effect in Chronik.
     pub effect: Effect,
-    /// Whether a change on a running cluster can delete.
+    /// Whether changing it on a running cluster can delete data.
     pub hazard: Hazard,
-    /// What it does, for people.
+    /// Its description for users.
     pub doc: &'static str,
     bounds: Bounds,
 }
 
-/// All of them, sorted by name.
+/// All broker configurations, sorted by name.
 pub static BROKER_CONFIGS: LazyLock<Vec<BrokerConfig>> = LazyLock::new(|| {
     let rows = include_str!("broker_config.tsv").lines();
     rows.map(|line| parse(line).expect("a test reads every row of the table"))
@@ -116,7 +120,7 @@ fn parse_bounds(text: &'static str) -> Option<Bounds> {
     })
 }
 
-/// The configuration of a name.
+/// Looks up a broker configuration by name.
 #[must_use]
 pub fn broker_config(name: &str) -> Option<&'static BrokerConfig> {
     BROKER_CONFIGS
@@ -125,14 +129,14 @@ pub fn broker_config(name: &str) -> Option<&'static BrokerConfig> {
         .map(|at| &BROKER_CONFIGS[at])
 }
 
-/// Whether Kafka lists a configuration only while it is set: those that no broker's file can have.
+/// Whether Kafka lists a configuration only while it is set. That applies to the configurations that a broker's
+/// properties file cannot contain.
 #[must_use]
 pub fn is_listed_only_when_set(name: &str) -> bool {
     name.ends_with(".replication.throttled.rate")
 }
 
-/// The row that judges a name, also below the prefix of a listener: `listener.name.NAME.` and a
-/// name of the table.
+/// The table row for a name, and whether the name has a listener prefix (`listener.name.NAME.`).
 fn row_of(name: &str) -> Option<(&'static BrokerConfig, bool)> {
     let plain = broker_config(name).map(|row| (row, false));
     plain.or_else(|| {
@@ -141,8 +145,8 @@ fn row_of(name: &str) -> Option<(&'static BrokerConfig, bool)> {
     })
 }
 
-/// What Kafka's pluggable parts read themselves, which its own table does not have: a name, or the
-/// beginning of names where it ends in a dot; and the word of the reason why it has no effect.
+/// The configurations that Kafka's plug-ins read themselves, and that Kafka's own table lacks. Each entry is a name, or
+/// a prefix if it ends in a dot, with the keyword for the reason why it has no effect.
 const OF_PLUGGABLE_PARTS: &[(&str, &str)] = &[
     ("config.providers.", "plugins"),
     ("metrics.context.", "metrics"),
@@ -151,8 +155,8 @@ const OF_PLUGGABLE_PARTS: &[(&str, &str)] = &[
     ("rsm.config.", "tiering"),
 ];
 
-/// Whether a configuration does something here, also one of a listener or of a pluggable part;
-/// `None` for a name that Kafka does not have.
+/// The effect of a configuration in Chronik, including listener and plug-in configurations. Returns `None` for a name
+/// that Kafka does not have.
 #[must_use]
 pub fn broker_effect(name: &str) -> Option<Effect> {
     if let Some(row) = broker_config(name) {
@@ -174,7 +178,7 @@ fn listener_effect(of_listener: &str) -> Option<Effect> {
     let (_, name) = of_listener.split_once('.')?;
     let of_mechanism = || broker_config(name.split_once('.')?.1);
     let row = broker_config(name).or_else(of_mechanism)?;
-    // Only security settings and connection limits differ between listeners, with Kafka as well.
+    // As in Kafka, only security settings and connection limits can differ between listeners.
     let is_security = [
         "ssl.",
         "sasl.",
@@ -188,10 +192,11 @@ fn listener_effect(of_listener: &str) -> Option<Effect> {
     Some(row.effect).filter(|effect| is_security || is_limit || matches!(effect, Effect::None(_)))
 }
 
-/// Read at start only. Kafka stores a dynamic value and ignores it; here it is refused.
+/// The authorizer's settings, which are read only at start-up. Kafka stores a dynamic value and ignores it; Chronik
+/// rejects it.
 const OF_THE_AUTHORIZER: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
 
-/// Chronik's own security settings, which a stored value would only seem to change.
+/// Whether this is one of Chronik's own security settings, for which a dynamic value would have no effect.
 fn is_own_security_setting(name: &str) -> bool {
     let own = name.split_once("chronik.").map_or("", |(_, own)| own);
     let starts = [
@@ -205,8 +210,8 @@ fn is_own_security_setting(name: &str) -> bool {
     starts.iter().any(|start| own.starts_with(start))
 }
 
-/// Judges the dynamic configurations of one broker, or of all of them, as a broker of Kafka does.
-/// A name that is in no table is legal: a plug-in's.
+/// Validates the dynamic configurations of one broker, or the defaults for all brokers, as Kafka does. An unknown name
+/// is accepted, because it may belong to a plug-in.
 pub fn validate_broker<'a>(
     configs: impl Iterator<Item = (&'a str, &'a str)> + Clone,
     per_broker: bool,
@@ -260,7 +265,8 @@ pub fn validate_broker<'a>(
             single.join(", ")
         ));
     }
-    // Kafka applies these at once. Stored here, they would be ignored.
+    // Kafka applies these configurations at once. Chronik reads them only at start-up, so it rejects a value that it
+    // would ignore.
     let names = configs.map(|(name, _)| name);
     let at_start: Vec<_> = names
         .filter(|name| broker_effect(name) == Some(Effect::AtStart))

@@ -1,28 +1,28 @@
-//! What the value of a configuration may be: Kafka's types and bounds, refused in Kafka's words.
+//! Validates configuration values with Kafka's types, bounds and error messages.
 //!
-//! Absent: which configurations there are (`topic_config`, `broker_config`, `group_config`), and
-//! the code of the refusal, which depends on whose configuration it is.
+//! Absent: the lists of configurations (`topic_config`, `broker_config`, `group_config`), and the error code, which
+//! depends on the resource type.
 
 /// The name of Kafka's metadata log, which no client can create or configure as a topic.
 pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata";
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
 
-/// Kafka's types of a configuration.
+/// Kafka's configuration types.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConfigType {
     /// `true` or `false`.
     Boolean,
     /// Text.
     String,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long,
     /// A floating-point number.
     Double,
-    /// Texts separated by commas.
+    /// A comma-separated list.
     List,
     /// The name of a Java class.
     Class,
@@ -59,7 +59,7 @@ impl ConfigType {
         }
     }
 
-    /// Kafka's number of the type in DescribeConfigs.
+    /// The type's code in DescribeConfigs.
     #[must_use]
     pub const fn code(self) -> i8 {
         match self {
@@ -75,15 +75,16 @@ impl ConfigType {
         }
     }
 
-    /// The type of a name.
+    /// Parses Kafka's name of a type.
     pub(crate) fn by_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// What `value` is as a number, where the type is one; the fault in Kafka's words otherwise.
+    /// Checks `value` against the type, and returns its number if the type is numeric. The error is Kafka's message.
     fn number(self, value: &str) -> Result<Option<f64>, String> {
         let not_a_number = || format!("Not a number of type {}", self.name());
-        // Bounds are small: an `i64` that a float cannot hold is far from all of them.
+        // The loss of precision is harmless: all bounds are small, so an `i64` that a float cannot hold exactly is far
+        // from them.
         #[expect(clippy::cast_precision_loss)]
         let whole = |min: i64, max: i64| match value.parse::<i64>() {
             Ok(number) if (min..=max).contains(&number) => Ok(Some(number as f64)),
@@ -108,25 +109,25 @@ fn is_boolean(value: &str) -> bool {
     value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false")
 }
 
-/// Which values are legal beyond the type. Words are separated by `|`.
+/// The constraints on a value in addition to its type. Allowed words are separated by `|`.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Bounds {
     Any,
-    /// Both ends included.
+    /// An inclusive range.
     Range(Option<f64>, Option<f64>),
     GzipLevel,
     OneOf(&'static str),
-    /// A list of these words; empty is legal.
+    /// A list of these words, which may be empty.
     ManyOf(&'static str),
     ThrottledReplicas,
 }
 
-/// `Invalid value ... for configuration ...`, as Kafka begins most refusals.
+/// Formats `Invalid value ... for configuration ...`, with which most of Kafka's validation errors begin.
 pub(crate) fn invalid_value(name: &str, value: &str, why: &str) -> String {
     format!("Invalid value {value} for configuration {name}: {why}")
 }
 
-/// Judges a value; the refusal is in Kafka's words.
+/// Validates a value. The error is Kafka's message.
 pub(crate) fn check_value(
     name: &str,
     kind: ConfigType,
@@ -174,7 +175,7 @@ fn one_of(legal: &str) -> String {
     format!("String must be one of: {}", legal.replace('|', ", "))
 }
 
-/// An item may come twice: Kafka counts it once.
+/// Validates the items of a list. Duplicates are allowed, because Kafka counts them once.
 fn check_items(name: &str, legal: &str, value: &str) -> Result<(), String> {
     if value.is_empty() {
         return Ok(());
@@ -210,15 +211,15 @@ fn throttled_replicas(value: &str) -> bool {
 /// Whether and how a configuration takes effect in Chronik.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// At once, wherever it is set.
+    /// It takes effect at once, wherever it is set.
     Dynamic,
-    /// From the node's own settings, at its start.
+    /// It is read from the node's own settings at start-up.
     AtStart,
-    /// Accepted, kept and shown, without effect for this reason.
+    /// It is accepted, stored and shown, but has no effect, for this reason.
     None(&'static str),
 }
 
-/// Why configurations have no effect, by the word that the tables use.
+/// The reasons why configurations have no effect, by the keyword that the configuration tables use.
 const REASONS: &[(&str, &str)] = &[
     (
         "certificates",
@@ -297,7 +298,7 @@ const REASONS: &[(&str, &str)] = &[
 ];
 
 impl Effect {
-    /// The effect that a word of the tables means.
+    /// Parses a keyword of the configuration tables.
     pub(crate) fn by_word(word: &str) -> Option<Self> {
         match word {
             "dynamic" => Some(Self::Dynamic),
@@ -323,8 +324,8 @@ impl Effect {
 /// What a change of a setting means for stored data. The commands and the console preview a change that can delete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hazard {
-    /// At most it changes when something goes that other settings have given up.
+    /// The change deletes no data. At most it affects when data is removed that other settings have already expired.
     Keeps,
-    /// It can delete records, rows of a table, or a part of the backup.
+    /// The change can delete records, rows of a table, or a part of the backup.
     CanDelete,
 }

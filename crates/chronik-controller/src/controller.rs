@@ -1,9 +1,9 @@
-//! The controller: requests in, facts out.
+//! The controller, which turns requests into metadata records.
 //!
-//! [`Controller::decide`] is a function of the image, the request and randomness; it runs on the
-//! leader only, and its records are what every node replays. Answers carry Kafka's error codes and
-//! messages (`ReplicationControlManager`, `ConfigurationControlManager`, `ClusterControlManager`).
-//! Absent: heartbeats and sessions, which are the leader's own table, and when to write records.
+//! [`Controller::decide`] is a function of the image, the request and randomness. It runs only on the quorum leader,
+//! and every node replays its records. Responses carry Kafka's error codes and messages (`ReplicationControlManager`,
+//! `ConfigurationControlManager`, `ClusterControlManager`). Absent: heartbeats and sessions, which the leader tracks
+//! locally, and the timing of writes.
 
 mod acls;
 mod brokers;
@@ -50,22 +50,22 @@ use crate::response::{ControllerResponse, ProducerIdBlock};
 /// How many producer ids a broker gets at a time, as in Kafka.
 const PRODUCER_ID_BLOCK: i32 = 1000;
 
-/// What the operator set that decisions depend on.
+/// The node settings that decisions depend on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ControllerSettings {
     /// `num.partitions`.
     pub default_partitions: i32,
-    /// `default.replication.factor` where it was set; otherwise min(3, known brokers).
+    /// `default.replication.factor`, if it was set. The fallback is min(3, known brokers).
     pub default_replication_factor: Option<i16>,
-    /// `offsets.topic.replication.factor`, where that many brokers are known; otherwise all of them.
+    /// `offsets.topic.replication.factor`. The actual factor is capped at the number of known brokers.
     pub offsets_replication_factor: i16,
-    /// `transaction.state.log.replication.factor`, with the same cap.
+    /// `transaction.state.log.replication.factor`. The actual factor is capped at the number of known brokers.
     pub transactions_replication_factor: i16,
-    /// The most partition replicas that a request may bring a broker to.
+    /// The limit on partition replicas per broker. A request that would exceed it is rejected.
     pub partitions_per_node_max: usize,
     /// This node.
     pub node: NodeId,
-    /// The features that its software supports.
+    /// The features that this node's release supports.
     pub features: Vec<SupportedFeature>,
     /// The numeric settings of the group protocols, which are the defaults and limits of group configurations.
     pub group_limits: BTreeMap<String, u64>,
@@ -73,9 +73,10 @@ pub struct ControllerSettings {
     pub has_store: bool,
     /// Whether this node has a `chronik.table.url`.
     pub has_table_store: bool,
-    /// Whether this node's filesystem ignores case, so that two such topics would share their directories.
+    /// Whether this node's filesystem ignores case, so that topics whose names differ only in case would share their
+    /// directories.
     pub ignores_case: bool,
-    /// Those of [`crate::tiering::DEFAULTS`] that this node's settings have.
+    /// The configurations of [`crate::tiering::DEFAULTS`] that are set on this node.
     pub topic_defaults: BTreeMap<String, String>,
 }
 
@@ -98,7 +99,7 @@ impl Default for ControllerSettings {
     }
 }
 
-/// Decides.
+/// Decides requests, and returns their records and responses.
 #[derive(Clone, Debug, Default)]
 pub struct Controller {
     settings: ControllerSettings,
@@ -110,9 +111,9 @@ pub struct Controller {
 /// The outcome of one request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decision {
-    /// The facts to write; none for a refusal.
+    /// The records to write. A rejected request has none.
     pub records: Vec<MetadataRecord>,
-    /// The answer, once they are applied.
+    /// The response to send once the records are applied.
     pub response: ControllerResponse,
 }
 
@@ -128,25 +129,27 @@ impl Controller {
         }
     }
 
-    /// Who votes on the metadata log now. These count as known brokers before they register, and
-    /// are not removed.
+    /// Sets the current voters of the metadata quorum. Voters count as known brokers before they register, and cannot
+    /// be unregistered.
     pub fn set_voters(&mut self, voters: impl IntoIterator<Item = NodeId>) {
         self.voters = voters.into_iter().collect_btree();
     }
 
-    /// The brokers whose registered process has ended, and that the next batch fences or registers anew. They leave
-    /// each ISR together: one by one, only the last would stay eligible to lead.
+    /// Sets the brokers whose registered process has ended, and which the next batch fences or registers again. They
+    /// leave each ISR together, because only the last would stay eligible to lead if they left one by one.
     pub fn set_departed(&mut self, departed: BTreeSet<NodeId>) {
         self.departed = departed;
     }
 
-    /// The leaders that each broker holds up while it is aside. A broker that is left out slows down all of them.
+    /// Sets, for each broker that has stepped aside, the leaders whose replication it delays. A broker without an entry
+    /// is assumed to slow down all leaders.
     pub fn set_holdups(&mut self, holdups: BTreeMap<NodeId, Holdups>) {
         self.holdups = holdups;
     }
 
-    /// How many members an ISR of `leader` must keep if a broker is to leave it; `None` if the broker stays. A slow
-    /// replica is still a copy, so it never leaves a partition with only one.
+    /// The minimum size that an ISR led by `leader` must keep for an unhealthy `broker` to leave it. Returns `None` if
+    /// the broker has no reason to leave. A slow replica still provides redundancy, so it never leaves an ISR with only
+    /// one member behind.
     fn isr_min_without(
         &self,
         broker: &BrokerRegistration,
@@ -174,8 +177,8 @@ impl Controller {
         Capacity::new(image, self.settings.partitions_per_node_max)
     }
 
-    /// Decides one request on the state `image`. An incarnation in the answer assumes that the
-    /// records land right after it; [`ControllerResponse::settle`] corrects it.
+    /// Decides one request on `image`. A broker epoch in the response assumes that the records get the next log index
+    /// after the image; [`ControllerResponse::settle`] corrects it.
     pub fn decide(
         &self,
         image: &MetadataImage,
@@ -290,7 +293,7 @@ pub(crate) fn assumed_index(image: &MetadataImage) -> LogIndex {
     image.applied().map_or(LogIndex::new(0), LogIndex::next)
 }
 
-/// Refuses a request of another life of a broker.
+/// Rejects a request whose broker epoch is not the registered one.
 fn check_broker_epoch(
     image: &MetadataImage,
     node: NodeId,
@@ -312,7 +315,7 @@ fn check_broker_epoch(
     }
 }
 
-/// The rules of election for a topic's partition, with `is_active` instead of the image's word.
+/// The election rules for a topic's partitions. `is_active` replaces the image's view of which brokers are active.
 fn election<'a>(
     image: &MetadataImage,
     topic: &TopicName,
@@ -340,7 +343,8 @@ fn election<'a>(
     }
 }
 
-/// The same rules for an election that no operator has asked for: with an empty ISR it waits for the log ends.
+/// Like [`election`], for an election that no operator requested. With an empty ISR, it waits until the replicas report
+/// their log ends.
 fn automatic_election<'a>(
     image: &MetadataImage,
     topic: &TopicName,

@@ -1,5 +1,5 @@
-//! What SASL logins are checked against: SCRAM credentials and delegation tokens, their records and
-//! the requests that change them. All of it needs level 3 of `chronik.version`.
+//! SCRAM credentials and delegation tokens, against which SASL logins are checked, with their records and the requests
+//! that change them. They need level 3 of `chronik.version`.
 //!
 //! The metadata log holds no password and no token's HMAC, and `Debug` shows no key.
 //! Absent: cryptography. The node that receives a request derives the keys.
@@ -80,9 +80,9 @@ pub type ScramCredentials = [ScramCredential; 2];
 /// A delegation token.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DelegationToken {
-    /// Its id, which is the user name of a login with it.
+    /// The token id, which is the user name in a login with the token.
     pub id: String,
-    /// The principal of a login with it.
+    /// The principal that a login with the token authenticates as.
     pub owner: Principal,
     /// The principal that created it.
     pub requester: Principal,
@@ -94,20 +94,20 @@ pub struct DelegationToken {
     pub expiry: Timestamp,
     /// The time beyond which it cannot be renewed.
     pub max: Timestamp,
-    /// The SHA-256 digest of its HMAC, by which requests name it.
+    /// The SHA-256 digest of the token's HMAC. Requests identify the token by it.
     pub hmac_digest: SecretBytes,
-    /// The credentials whose password is its HMAC in base64.
+    /// The SCRAM credentials for the token's password, which is its HMAC in base64.
     pub credentials: ScramCredentials,
 }
 
 impl DelegationToken {
-    /// Whether the principal may renew and expire it. As in Kafka, the requester may not.
+    /// Whether the principal may renew and expire the token. As in Kafka, the requester may not.
     #[must_use]
     pub fn is_managed_by(&self, principal: &Principal) -> bool {
         self.owner == *principal || self.renewers.contains(principal)
     }
 
-    /// Whether its time is over.
+    /// Whether the token has expired.
     #[must_use]
     pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expiry < now
@@ -196,13 +196,14 @@ impl Credentials {
         self.tokens.values().map(Arc::as_ref)
     }
 
-    /// Whether both share their users and tokens, without comparing them. Equal copies may differ.
+    /// Whether both point to the same maps of users and tokens. The contents are not compared, so equal copies may
+    /// return false.
     #[must_use]
     pub fn is_shared_with(&self, other: &Self) -> bool {
         self.scram.ptr_eq(&other.scram) && self.tokens.ptr_eq(&other.tokens)
     }
 
-    /// Folds a record in.
+    /// Applies a record.
     pub fn replay(&mut self, record: &CredentialRecord) {
         match record {
             CredentialRecord::ScramChanged {
@@ -276,7 +277,7 @@ pub struct CreateAdmin {
     pub user: String,
     /// Its credentials.
     pub credentials: ScramCredentials,
-    /// As in [`AlterScramCredentials`].
+    /// Random bytes that become the decoy key if the cluster has none.
     pub decoy_key: SecretBytes,
 }
 
@@ -289,7 +290,7 @@ pub struct AlterToken {
     pub change: TokenChange,
 }
 
-/// See [`AlterToken`].
+/// The operation of an [`AlterToken`] request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TokenChange {
     /// Stores a new token.

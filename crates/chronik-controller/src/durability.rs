@@ -1,11 +1,10 @@
-//! The two rules about safety that everybody asks for: how many replicas must have a write, and
-//! what "have" means.
+//! The two durability rules that the rest of the system uses: how many replicas must have a write, and whether they
+//! must have it on disk.
 
 use chronik_types::Durability;
 
-/// How many in-sync replicas an acks=all write needs, given `min.insync.replicas` where it was set
-/// explicitly and the partition's replication factor. Explicit values are capped by the factor;
-/// otherwise 2 of 3 or more, else 1.
+/// How many in-sync replicas an acks=all write needs. `config` is `min.insync.replicas` if it was set explicitly, and
+/// is capped at the replication factor. The default is 2 for a factor of 3 or more, and otherwise 1.
 #[must_use]
 pub fn effective_min_isr(config: Option<i32>, replication_factor: usize) -> usize {
     match config {
@@ -17,14 +16,14 @@ pub fn effective_min_isr(config: Option<i32>, replication_factor: usize) -> usiz
     }
 }
 
-/// A topic's class: its own `chronik.durability`, or quorum-fsync if it asks for a flush after
-/// every message in Kafka's words, or the cluster's.
+/// A topic's durability: its own `chronik.durability`, else quorum-fsync if it has Kafka's `flush.messages=1`, else the
+/// cluster's default.
 pub(crate) fn topic_durability(
     own: Option<&str>,
     flush_messages: Option<&str>,
     cluster: Durability,
 ) -> Durability {
-    // Values were judged without the white space around them.
+    // The values are trimmed, because validation also ignores surrounding white space.
     match own.map(|text| text.trim().parse()) {
         Some(Ok(durability)) => durability,
         _ if flush_messages.map(str::trim) == Some("1") => Durability::QuorumFsync,

@@ -1,24 +1,23 @@
 //! Leader election: computes a partition's leader, ISR and eligible leader replicas (ELR, KIP-966).
 //!
 //! ```text
-//! leader: keep it if it is in the ISR and active
-//!         else the first replica, in assignment order, in the ISR and active
-//!         else, if the ISR is empty, the first in the ELR and active: ISR becomes [it]
+//! leader: keep the current leader if it is in the ISR and active
+//!         else the first active ISR member, in assignment order
+//!         else, if the ISR is empty, the first active ELR member: the ISR becomes [leader]
 //!         else, if the ELR is empty too, the last leader, if active: unclean
 //!         else, if unclean election is enabled, the first active replica that has been in sync since it
 //!         was added: unclean
-//!         else, if an operator asks for it, one that was just added and may hold nothing: unclean
+//!         else, if an operator requests it, a replica that was just added and may be empty: unclean
 //!         else none
-//!         (a preferred election chooses the first replica, if it is in the ISR and
-//!         active)
+//!         (a preferred election chooses the first replica, if it is in the ISR and active)
 //!         Within the ISR or ELR, the order is: healthy, in maintenance, stepped aside, full disk.
-//!         This applies to the current leader too
+//!         This order also applies to the current leader.
 //!         From level 16 on, a partition with an empty ISR waits, and its replicas' log ends decide
-//!         (`log_ends/choice.rs`)
-//! unclean: ISR becomes [it], and `unclean_epoch` is set, because committed records may be missing. It is
-//!         cleared when all replicas are in sync, and so none has diverging records
-//! ELR:    empty if the ISR is at least min ISR, by the replicas before or after, or the election was
-//!         unclean, else (old ISR ∪ old ELR) without the new ISR and without brokers that have lost data or
+//!         (`log_ends/choice.rs`).
+//! unclean: the ISR becomes [leader], and `unclean_epoch` is set, because committed records may be missing.
+//!         It is cleared once all replicas are in sync, because none can have diverging records then.
+//! ELR:    empty if the election was unclean, or if the ISR meets the min ISR of the old or the new replica list;
+//!         else (old ISR ∪ old ELR) without the new ISR and without brokers that have lost data or
 //!         are no longer replicas
 //! ```
 //! A reassignment that can complete does so before a leader is chosen (`reassignment.rs`). Keeps I3: the leader epoch
@@ -35,7 +34,7 @@ use crate::record::PartitionRegistration;
 pub(crate) struct Election<'a> {
     /// Whether a broker may lead and be in an ISR.
     pub(crate) is_active: &'a dyn Fn(NodeId) -> bool,
-    /// `min.insync.replicas` of the topic, where it is set.
+    /// The topic's `min.insync.replicas`, if it is set.
     pub(crate) min_isr: Option<i32>,
     pub(crate) unclean: Unclean,
     /// The brokers with a full disk.
@@ -52,37 +51,37 @@ pub(crate) struct Election<'a> {
 /// Which replica leads when the ISR is empty and an election is possible.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Pick {
-    /// The first eligible one.
+    /// The first eligible replica.
     First,
-    /// None until the log end offsets are collected, unless there is only one candidate. A quorum recovery has given up
-    /// the logs of `lost_voters`.
+    /// No replica leads until the log end offsets are collected, unless there is only one candidate. `lost_voters` are
+    /// not candidates, because a quorum recovery has given up their logs.
     AfterLogEnds { lost_voters: Vec<NodeId> },
-    /// The one that was chosen by the log end offsets.
+    /// The replica that was chosen by the log end offsets.
     Chosen(NodeId),
 }
 
 /// Which replicas may be elected if none has all committed records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unclean {
-    /// None.
+    /// No replica.
     Off,
-    /// Those that have been in sync since they were added: `unclean.leader.election.enable`.
+    /// The replicas that have been in sync at some time since they were added: `unclean.leader.election.enable`.
     Enabled,
-    /// Any, for an operator's ElectLeaders request.
+    /// Any replica, for an operator's ElectLeaders request.
     Asked,
 }
 
-/// What a broker has lost of a partition.
+/// How much of a partition's log a broker may have lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Loss {
-    /// Possibly its newest records.
+    /// The newest records.
     Tail,
-    /// Possibly its whole log.
+    /// The whole log.
     Everything,
 }
 
 impl Election<'_> {
-    /// The registration with `target_isr`; `None` if nothing changes.
+    /// The registration after changing the ISR to `target_isr`. Returns `None` if nothing changes.
     pub(crate) fn change(
         &self,
         before: &PartitionRegistration,
@@ -94,7 +93,7 @@ impl Election<'_> {
     }
 
     /// Completes `after`, which differs from `before` only in its replicas and ISR: ends a finished reassignment, and
-    /// sets the leader, the ELR and the epochs. `None` if nothing changes.
+    /// sets the leader, the ELR and the epochs. Returns `None` if nothing changes.
     pub(crate) fn settle(
         &self,
         before: &PartitionRegistration,
@@ -148,8 +147,8 @@ impl Election<'_> {
         let needed = |state: &PartitionRegistration| {
             effective_min_isr(self.min_isr, state.replication_factor())
         };
-        // The lower limit counts: the leader learns of its new ISR before it learns of a higher effective
-        // `min.insync.replicas`, and may commit in between.
+        // The lower of the old and the new min ISR counts: the leader learns of its new ISR before it learns of a
+        // higher effective `min.insync.replicas`, and may commit in between.
         let may_commit = after.isr.len() >= needed(before).min(needed(&after));
         if is_unclean || may_commit {
             after.elr.clear();
@@ -199,7 +198,7 @@ impl Election<'_> {
         (state.isr.contains(&node) || state.elr.contains(&node)) && !is_lost
     }
 
-    /// The last leader, which probably has the longest log, unless it has lost that log.
+    /// The last leader, which probably has the longest log. Returns `None` if it has lost that log.
     fn last_leader(&self, state: &PartitionRegistration) -> Option<NodeId> {
         let only = match state.replicas[..] {
             [node] => Some(node),
@@ -209,7 +208,7 @@ impl Election<'_> {
         last.filter(|node| self.lost != Some((*node, Loss::Everything)))
     }
 
-    /// A leader that may lack committed records, one of the replicas of `after`.
+    /// Chooses among the replicas of `after` a leader that may lack committed records.
     fn elect_uncleanly(
         &self,
         before: &PartitionRegistration,
@@ -236,7 +235,8 @@ impl Election<'_> {
         }
     }
 
-    /// A preferred leader election. A partition without a leader gets any eligible one. `None` if nothing changes.
+    /// Runs a preferred leader election. A partition without a leader gets any eligible replica. Returns `None` if
+    /// nothing changes.
     pub(crate) fn prefer(&self, before: &PartitionRegistration) -> Option<PartitionRegistration> {
         if before.leader.is_none() {
             return self.change(before, &before.isr);
@@ -287,7 +287,8 @@ mod tests {
         )
     }
 
-    /// Runs "active ids: target isr" steps on a partition of 1,2,3.
+    /// Runs steps of (active brokers, target ISR) on a partition with replicas 1, 2 and 3, and returns the state after
+    /// each.
     fn check(min_isr: i32, unclean: Unclean, steps: &[(&[i32], &[i32])]) -> String {
         let mut state = PartitionRegistration {
             replicas: nodes(&[1, 2, 3]),
@@ -408,7 +409,7 @@ mod tests {
 
     #[test]
     fn nobody_may_lead_without_what_a_leader_commits_that_needs_fewer_than_there_are_to_be() {
-        // 3 is being added, and so three will be needed where two were.
+        // Replica 3 is being added, so the effective min ISR rises from 2 to 3 once it is in sync.
         let before = PartitionRegistration {
             replicas: nodes(&[1, 2, 3]),
             isr: nodes(&[1]),

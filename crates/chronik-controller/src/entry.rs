@@ -1,10 +1,10 @@
-//! One entry of the metadata log: all records of one decision batch, and the state they rest on.
+//! One entry of the metadata log: all records of one decision batch, and the state that they are based on.
 //!
 //! ```text
 //! entry: version u8, decided_on option u64, count u32, records
 //! ```
-//! Keeps I15: `decided_on` is the last decision that the batch was computed on, and the fold takes
-//! the entry only if that is the last one it has applied.
+//! Keeps I15: `decided_on` is the last decision that the batch was computed on, and an image applies
+//! the entry only if that is also the last decision that the image has applied.
 
 use std::fmt;
 
@@ -21,7 +21,7 @@ const VERSION: u8 = 0;
 pub struct MetadataEntry {
     /// The last decision before this one; `None` only in a barrier, which is unconditional.
     pub decided_on: Option<LogIndex>,
-    /// The facts, in order. A barrier has at most its controller's mark.
+    /// The records, in order. A barrier has at most one: its controller's `ControllerElected` mark.
     pub records: Vec<MetadataRecord>,
 }
 
@@ -46,14 +46,14 @@ impl fmt::Display for EntryTooLarge {
 impl std::error::Error for EntryTooLarge {}
 
 impl MetadataEntry {
-    /// The most bytes an entry may take. Larger changes of a broker are split (`batch`).
+    /// The size limit of an entry, in bytes. Larger changes of a broker are split across entries (`batch`).
     pub const MAX_LEN: usize = 8 * 1024 * 1024;
 
-    /// What an entry takes besides its records, at most.
+    /// The maximum size of an entry without its records.
     pub const OVERHEAD: usize = 1 + 9 + 4;
 
-    /// The entry a new controller writes first: it applies whatever came before, and counts as a
-    /// decision, so that late proposals of an earlier controller become no-ops.
+    /// The first entry that a new controller writes. It is applied unconditionally and counts as a decision, so that
+    /// late proposals of an earlier controller become no-ops.
     #[must_use]
     pub const fn barrier() -> Self {
         Self {
@@ -80,13 +80,13 @@ impl MetadataEntry {
         }
     }
 
-    /// Whether it is a barrier.
+    /// Whether this entry is a barrier.
     #[must_use]
     pub const fn is_barrier(&self) -> bool {
         self.decided_on.is_none()
     }
 
-    /// Its bytes.
+    /// Encodes the entry.
     pub fn encode(&self) -> Result<Bytes, EntryTooLarge> {
         let mut w = Writer::default();
         w.u8(VERSION);

@@ -1,20 +1,20 @@
-//! The refusal of a request, or of one of its items.
+//! The error for a rejected request, or for one of its items.
 
 use std::fmt;
 
 use chronik_types::ErrorCode;
 
-/// A refusal in Kafka's terms.
+/// A Kafka error code with an optional message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ApiError {
-    /// The code of the wire.
+    /// The error code in the response.
     pub code: ErrorCode,
-    /// For people; `None` where Kafka sends its standard text.
+    /// The message for users; `None` where Kafka sends its standard text.
     pub message: Option<String>,
 }
 
 impl ApiError {
-    /// A code with a message.
+    /// Creates an error with a message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -22,7 +22,7 @@ impl ApiError {
         }
     }
 
-    /// A code alone.
+    /// Creates an error without a message.
     #[must_use]
     pub const fn bare(code: ErrorCode) -> Self {
         Self {
@@ -43,5 +43,5 @@ impl fmt::Display for ApiError {
 
 impl std::error::Error for ApiError {}
 
-/// An answer, or why not.
+/// The result of a request or of one of its items.
 pub type ItemResult<T> = Result<T, ApiError>;

@@ -20,7 +20,7 @@ pub struct GroupConfig {
     pub kind: ConfigType,
     /// Its default.
     pub default: &'static str,
-    /// What it does, for people.
+    /// Its description for users.
     pub doc: &'static str,
     bounds: Bounds,
 }
@@ -61,18 +61,18 @@ const fn at_least(min: f64) -> Bounds {
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// Whether and how a released record waits before its next delivery (KIP-1395, from Kafka 4.5).
 pub const BACKOFF_MODE: &str = "share.release.backoff.mode";
-/// Its first wait.
+/// The configuration for the first back-off of a released record.
 pub const BACKOFF: &str = "share.release.backoff.ms";
-/// Its longest wait.
+/// The configuration for the longest back-off of a released record.
 pub const BACKOFF_MAX: &str = "share.release.backoff.max.ms";
-/// The broker configuration that limits both.
+/// The broker configuration that limits [`BACKOFF`] and [`BACKOFF_MAX`].
 pub const BACKOFF_LIMIT: &str = "group.share.max.release.backoff.ms";
 const ASSIGNOR: &str = "streams.assignor.name";
 
 use Bounds::{Any, OneOf};
 use ConfigType::{Boolean, Int, List, String as Text};
 
-/// Those of a group, sorted by name.
+/// The group configurations, sorted by name.
 #[rustfmt::skip]
 pub const GROUP_CONFIGS: &[GroupConfig] = &[
     row("consumer.assignment.interval.ms", Int, "1000", at_least(0.0),
@@ -125,7 +125,7 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
         "Time without a heartbeat after which a member of a streams group is removed, in milliseconds."),
 ];
 
-/// Those of a client metrics subscription, sorted by name.
+/// The configurations of a client metrics subscription, sorted by name.
 #[rustfmt::skip]
 pub const CLIENT_METRICS_CONFIGS: &[GroupConfig] = &[
     row("interval.ms", Int, "300000", Any,
@@ -150,19 +150,19 @@ fn find(table: &'static [GroupConfig], name: &str) -> Option<&'static GroupConfi
     table.iter().find(|row| row.name == name)
 }
 
-/// The configuration of a group of a name.
+/// Looks up a group configuration by name.
 #[must_use]
 pub fn group_config(name: &str) -> Option<&'static GroupConfig> {
     find(GROUP_CONFIGS, name)
 }
 
-/// Whether a configuration of a group does something here; `None` for a name that is in no table.
+/// The effect of a group configuration in Chronik. Returns `None` for an unknown name.
 #[must_use]
 pub fn group_effect(name: &str) -> Option<Effect> {
     group_config(name).map(|_| Effect::Dynamic)
 }
 
-/// The configuration of a client metrics subscription of a name.
+/// Looks up a configuration of a client metrics subscription by name.
 #[must_use]
 pub fn client_metrics_config(name: &str) -> Option<&'static GroupConfig> {
     find(CLIENT_METRICS_CONFIGS, name)
@@ -172,8 +172,8 @@ fn invalid<T>(why: String) -> Result<T, ApiError> {
     Err(ApiError::new(ErrorCode::InvalidConfig, why))
 }
 
-/// Judges the explicitly set configurations of one group together. `broker` says what a broker
-/// configuration is set to, where it is.
+/// Validates the explicitly set configurations of one group together. `broker` returns the value of a broker
+/// configuration, if it is set.
 pub fn validate_group<'a>(
     configs: impl Iterator<Item = (&'a str, &'a str)> + Clone,
     broker: &dyn Fn(&str) -> Option<String>,
@@ -214,7 +214,7 @@ fn check_auto_offset_reset(name: &str, value: &str) -> Result<(), ApiError> {
     invalid(crate::config_def::invalid_value(name, value, &why))
 }
 
-/// Reads a duration of ISO 8601 that is not negative, in days, hours, minutes and seconds.
+/// Parses a non-negative ISO 8601 duration in days, hours, minutes and seconds.
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let rest = text.strip_prefix('P')?;
@@ -238,7 +238,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     Some(Duration::try_from_secs_f64(total).unwrap_or(Duration::MAX))
 }
 
-/// Brokers limit what groups may set: `group.KIND.min.REST` and `group.KIND.max.REST`.
+/// Checks a value against the broker's limits for it: `group.KIND.min.REST` and `group.KIND.max.REST`.
 fn check_limits(
     name: &str,
     value: &str,
@@ -269,7 +269,7 @@ fn check_limits(
     }
 }
 
-/// A session must outlast the time between two heartbeats.
+/// Checks that the session timeout is longer than the heartbeat interval.
 fn check_session<'a>(
     kind: &str,
     configs: impl Iterator<Item = (&'a str, &'a str)> + Clone,
@@ -293,7 +293,7 @@ fn check_session<'a>(
     Ok(())
 }
 
-/// Judges the explicitly set configurations of one client metrics subscription.
+/// Validates the explicitly set configurations of one client metrics subscription.
 pub fn validate_client_metrics<'a>(
     configs: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(), ApiError> {
@@ -332,7 +332,7 @@ fn check_patterns(value: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// In the syntax in which the nodes compile a pattern.
+/// Whether the pattern is valid in the syntax with which the nodes compile it.
 fn is_regex(pattern: &str) -> bool {
     let mut builder = regex_syntax::ParserBuilder::new();
     let mut parser = builder.unicode(false).utf8(false).build();

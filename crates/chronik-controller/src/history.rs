@@ -1,7 +1,8 @@
-//! Which controllers made the decisions of a metadata log, so that two nodes can tell whether their logs have forked.
+//! Tracks which controllers made the decisions of a metadata log, so that two nodes can detect that their logs have
+//! forked.
 //!
-//! Raft cannot tell: a voter on an older copy of its disk has forgotten its votes, so one term and index can name two
-//! entries. Each controller therefore begins with a random mark. Guards I4.
+//! Raft cannot detect this: a voter that runs on an older copy of its disk has forgotten its votes, so the same term
+//! and index can name two different entries. Each controller therefore begins by writing a random mark. Guards I4.
 //!
 //! ```text
 //! history: last decision u64, list of (the decision before the controller's first u64, its random id u32)
@@ -12,10 +13,10 @@ use std::sync::Arc;
 use chronik_types::LogIndex;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 
-/// With this many, a vote request still fits one packet.
+/// The limit on marks, chosen so that a vote request still fits one packet.
 const MARKS_MAX: usize = 64;
 
-/// The decisions after `after` are those of the controller that drew `id`.
+/// The decisions after index `after` were made by the controller with the random `id`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Mark {
     pub(crate) after: LogIndex,
@@ -36,16 +37,17 @@ impl Marks {
     }
 }
 
-/// What one node has committed.
+/// A summary of the decisions that one node has committed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct History {
-    /// The index of its last decision.
+    /// The index of the node's last decision.
     pub end: LogIndex,
     pub(crate) marks: Marks,
 }
 
 impl History {
-    /// The decision after which the two differ. `None` if one continues the other, or if their marks do not overlap.
+    /// The decision after which the two histories differ. Returns `None` if one continues the other, or if their marks
+    /// do not overlap.
     #[must_use]
     pub fn fork(&self, other: &Self) -> Option<LogIndex> {
         let (ours, theirs) = (&self.marks.0, &other.marks.0);
@@ -60,7 +62,7 @@ impl History {
         }
     }
 
-    /// Appends its bytes.
+    /// Encodes the history.
     pub fn write(&self, w: &mut Writer) {
         w.u64(self.end.get());
         w.list(self.marks.0.iter(), |w, mark| {

@@ -1,8 +1,9 @@
-//! What a node knows of the cluster: the fold of the metadata log up to one index.
+//! A node's view of the cluster: the result of applying the metadata log up to one index.
 //!
-//! Cheap to clone: its maps share their nodes, so an entry costs its records and not the number of
-//! partitions. Keeps I4 (an image is a prefix of one history) and, in [`MetadataImage::apply`], I15.
-//! Absent: who leads the metadata log, which is Raft's to say, and anything not in the log.
+//! An image is cheap to clone, because its maps share structure. The cost of applying an entry therefore depends on its
+//! records, not on the number of partitions. Keeps I4 (an image is a prefix of one history) and, in
+//! [`MetadataImage::apply`], I15. Absent: the leader of the metadata log, which Raft tracks, and anything else that is
+//! not in the log.
 
 mod apply;
 pub(crate) mod delta;
@@ -43,10 +44,10 @@ pub struct MetadataImage {
     pub(crate) credentials: Credentials,
     pub(crate) topics: OrdMap<TopicId, TopicImage>,
     pub(crate) names: OrdMap<TopicName, TopicId>,
-    /// Collision keys of the names that have a `.` or `_`.
+    /// The topic names that contain a `.` or `_`, by their collision key.
     pub(crate) collisions: OrdMap<String, TopicName>,
     pub(crate) configs: OrdMap<ConfigResource, Arc<BTreeMap<String, String>>>,
-    /// A change replaces the `Arc` of any image that is still held.
+    /// Copied on write: a change creates a new `Arc` while an older image still holds this one.
     pub(crate) acls: Arc<Acls>,
     pub(crate) client_quotas: ClientQuotas,
     pub(crate) next_producer_id: ProducerId,
@@ -57,55 +58,56 @@ pub struct MetadataImage {
     pub(crate) replica_counts: OrdMap<NodeId, usize>,
 }
 
-/// A broker as the cluster knows it.
+/// A broker's registration and status.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokerRegistration {
-    /// The broker.
+    /// The broker's node id.
     pub node: NodeId,
-    /// This life of it (Kafka: broker epoch).
+    /// The broker epoch of this registration.
     pub broker_epoch: BrokerEpoch,
-    /// Drawn by its process at start.
+    /// The random id that the broker's process generates at start-up.
     pub incarnation_id: Uuid,
-    /// Its data directory.
+    /// The id of the broker's data directory.
     pub directory_id: DirectoryId,
-    /// Where it can be reached.
+    /// The broker's advertised listeners.
     pub listeners: Vec<Listener>,
     /// Its rack.
     pub rack: Option<String>,
     /// The features it supports.
     pub features: Vec<SupportedFeature>,
-    /// Whether it may neither lead nor be in sync.
+    /// Whether the broker is fenced, and so may neither lead nor be in an ISR.
     pub fenced: bool,
-    /// Whether it is on its way out.
+    /// Whether the broker is in controlled shutdown.
     pub shutting_down: bool,
-    /// Whether its disk is full: it leads only what nobody else in sync can.
+    /// Whether the broker's disk is full. It then leads only partitions that no other in-sync replica can lead.
     pub disk_full: bool,
-    /// With a fault it leads, and is in an ISR, only where the partition needs it.
+    /// The fault of the broker's disk. With a fault, it leads or is in an ISR only where the partition needs it.
     pub disk_fault: Option<DiskFault>,
-    /// Set while it holds up the others, with the same effect.
+    /// Why the broker has stepped aside, set while it delays other brokers. The effect is the same as that of
+    /// `disk_fault`.
     pub aside: Option<AsideCause>,
 }
 
 impl BrokerRegistration {
-    /// Whether it has stepped aside, for its disk or for another cause.
+    /// Whether the broker has stepped aside, because of a disk fault or for another cause.
     #[must_use]
     pub const fn has_fault(&self) -> bool {
         self.disk_fault.is_some() || self.aside.is_some()
     }
 
-    /// Whether it has disk space and has not stepped aside.
+    /// Whether the broker has free disk space and has not stepped aside.
     #[must_use]
     pub const fn is_healthy(&self) -> bool {
         !self.disk_full && !self.has_fault()
     }
 
-    /// Whether it may lead and be in sync.
+    /// Whether the broker may lead and be in an ISR.
     #[must_use]
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.shutting_down
     }
 
-    /// Its address of a listener name.
+    /// The broker's listener with this name.
     #[must_use]
     pub fn listener(&self, name: &str) -> Option<&Listener> {
         self.listeners.iter().find(|listener| listener.name == name)
@@ -115,7 +117,7 @@ impl BrokerRegistration {
 /// A topic. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicImage {
-    /// Its identity.
+    /// The topic id.
     pub id: TopicId,
     /// Its name.
     pub name: TopicName,
@@ -145,19 +147,20 @@ impl TopicImage {
 }
 
 impl MetadataImage {
-    /// The index of the last entry folded in.
+    /// The index of the last applied entry.
     #[must_use]
     pub const fn applied(&self) -> Option<LogIndex> {
         self.applied
     }
 
-    /// The index of the last entry that was a decision and was taken.
+    /// The index of the last decision that was applied without a conflict.
     #[must_use]
     pub const fn last_decision(&self) -> Option<LogIndex> {
         self.last_decision
     }
 
-    /// What other nodes compare with their own; `None` until the cluster has the level for it.
+    /// The history that other nodes compare with their own to detect a fork. Returns `None` until the cluster has the
+    /// feature level for it.
     #[must_use]
     pub fn history(&self) -> Option<History> {
         let end = self
@@ -169,13 +172,13 @@ impl MetadataImage {
         })
     }
 
-    /// The cluster's identity, once it has one.
+    /// The cluster id, once the cluster has been created.
     #[must_use]
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster.map(|(id, _)| id)
     }
 
-    /// What an acknowledgement promises where the topic does not say.
+    /// The durability of topics that do not set their own.
     #[must_use]
     pub fn default_durability(&self) -> Durability {
         self.cluster.map(|(_, class)| class).unwrap_or_default()
@@ -291,7 +294,7 @@ impl MetadataImage {
         }
     }
 
-    /// The existing topic whose name differs from `name` in `.` and `_` only.
+    /// The existing topic whose name differs from `name` only in `.` and `_`.
     #[must_use]
     pub fn colliding_topic(&self, name: &TopicName) -> Option<&TopicName> {
         has_collision_characters(name)
@@ -299,7 +302,7 @@ impl MetadataImage {
             .filter(|existing| *existing != name)
     }
 
-    /// The ACLs. Two images share them, by [`Arc::ptr_eq`], only if none changed in between.
+    /// The ACLs. Two images share them, according to [`Arc::ptr_eq`], only if no ACL changed in between.
     #[must_use]
     pub const fn acls(&self) -> &Arc<Acls> {
         &self.acls
@@ -328,14 +331,14 @@ impl MetadataImage {
         &self.client_quotas
     }
 
-    /// A topic's explicitly set configuration, its own or the cluster's.
+    /// The explicitly set value of a topic configuration: the topic's own, or else the cluster default.
     #[must_use]
     pub fn topic_config(&self, topic: &TopicName, name: &str) -> Option<&str> {
         self.config(&ConfigResource::Topic(topic.clone()), name)
             .or_else(|| self.config(&ConfigResource::ClusterDefault, name))
     }
 
-    /// What an acknowledgement promises on a topic.
+    /// A topic's effective durability.
     #[must_use]
     pub fn durability(&self, topic: &TopicName) -> Durability {
         let own = ConfigResource::Topic(topic.clone());
@@ -352,13 +355,13 @@ impl MetadataImage {
         effective_min_isr(self.explicit_min_isr(topic), partition.replication_factor())
     }
 
-    /// `min.insync.replicas`, where the topic or the cluster has it.
+    /// `min.insync.replicas`, if it is set on the topic or the cluster.
     pub(crate) fn explicit_min_isr(&self, topic: &TopicName) -> Option<i32> {
         self.topic_config(topic, "min.insync.replicas")
             .and_then(|value| value.trim().parse().ok())
     }
 
-    /// The first producer id that is not taken.
+    /// The first producer id that has not been allocated.
     #[must_use]
     pub const fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id

@@ -1,5 +1,5 @@
-//! What operators have asked for and the controller carries out: the state of a node, and the move of
-//! a partition.
+//! The intents that operators have requested and the controller carries out: the state of a node, and the move of a
+//! partition.
 //!
 //! ```text
 //! node intent:  maintenance bool, drain u8 (3 is followed by a directory id), vote option bool
@@ -10,28 +10,28 @@
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{DirectoryId, NodeId};
 
-/// What operators have asked of a node. It outlasts the node's restarts.
+/// The state that operators have requested for a node. It survives the node's restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NodeIntent {
-    /// Whether it leads only the partitions that no other in-sync replica can lead.
+    /// Whether the node is in maintenance, and so leads only the partitions that no other in-sync replica can lead.
     pub maintenance: bool,
-    /// Whether it is giving up its replicas.
+    /// The node's stage of draining or removal.
     pub drain: Drain,
-    /// Whether it is to vote in the metadata quorum; `None` leaves that as it is.
+    /// Whether the node should be a voter of the metadata quorum; `None` leaves that unchanged.
     pub vote: Option<bool>,
 }
 
-/// How far a node is on its way out of the cluster.
+/// The stages of a node's drain and removal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Drain {
-    /// It takes replicas.
+    /// The node is not draining, and may get new replicas.
     #[default]
     Off,
-    /// It gets no new replicas, and those that it has move to other nodes.
+    /// The node gets no new replicas, and its existing ones move to other nodes.
     Draining,
-    /// It drains, then loses its vote, then is unregistered.
+    /// The node is drained, then removed from the voters, and then unregistered.
     Removing,
-    /// It was removed. This directory cannot register again; an empty one can.
+    /// The node was removed. This directory cannot register again, but an empty one can.
     Removed(DirectoryId),
 }
 

@@ -1,11 +1,10 @@
 //! Metadata records, image and the controller's decisions, without I/O.
 //!
-//! [`Controller::decide`] turns a [`ControllerRequest`] into [`MetadataRecord`]s, which are facts.
-//! A batch of them is one [`MetadataEntry`] of the metadata log, and [`MetadataImage::apply`] folds
-//! entries into what every node knows. The fold never fails and never decides, so all images are
-//! prefixes of one history (I4), and the fence in each entry keeps decisions that were computed on
-//! another state out of it (I15).
-//! Absent on purpose: no runtime, no files, no clock, no entropy. Randomness is handed in.
+//! [`Controller::decide`] turns a [`ControllerRequest`] into [`MetadataRecord`]s. A batch of records is one
+//! [`MetadataEntry`] of the metadata log, and [`MetadataImage::apply`] applies the entries to every node's image.
+//! Applying never fails and never makes a decision, so all images are prefixes of one history (I4). Each entry names
+//! the state that it was decided on, and is ignored in any other state (I15). Absent on purpose: runtime, files, clock
+//! and entropy. The caller passes in randomness.
 
 pub mod acl;
 mod advice;

@@ -1,5 +1,5 @@
-//! What the tests of this crate share: metadata images, made of records as real ones are, and a node's
-//! partitions with what they need.
+//! Shared helpers for this crate's tests: metadata images, built from records like real ones, and a node's replica
+//! manager with its dependencies.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::replica::replication::Replication;
 use crate::replica::replication::fetcher::Fetchers;
 use crate::resources::disk_space::DiskSpace;
 
-/// Brokers 1 and 2, unfenced. Entry 2 registers them, so that is the incarnation of both.
+/// An image with the unfenced brokers 1 and 2. Entry 2 registers them, so both have broker epoch 2.
 pub(crate) fn two_brokers() -> MetadataImage {
     let brokers = [1, 2].map(|node| MetadataRecord::BrokerRegistered(broker(NodeId::new(node))));
     let mut image = MetadataImage::default();
@@ -31,7 +31,7 @@ pub(crate) fn two_brokers() -> MetadataImage {
     image
 }
 
-/// The registration of an unfenced broker about which nothing else matters.
+/// A minimal registration of an unfenced broker.
 pub(crate) fn broker(node: NodeId) -> BrokerRegistered {
     BrokerRegistered {
         node,
@@ -45,8 +45,8 @@ pub(crate) fn broker(node: NodeId) -> BrokerRegistered {
     }
 }
 
-/// Applies one decision. An empty image is given a barrier first, as entry 1: a decision rests on an
-/// earlier entry.
+/// Applies the records as one decision. An empty image first gets a barrier as entry 1, because a decision must be
+/// based on an earlier entry.
 pub(crate) fn apply(image: &mut MetadataImage, records: Vec<MetadataRecord>) {
     let last = image.applied().unwrap_or_else(|| {
         image.apply(LogIndex::new(1), &MetadataEntry::barrier());
@@ -55,7 +55,7 @@ pub(crate) fn apply(image: &mut MetadataImage, records: Vec<MetadataRecord>) {
     image.apply(last.next(), &MetadataEntry::decided(last, records));
 }
 
-/// What a compacted topic asks of batches.
+/// The produce configuration of a compacted topic.
 pub(crate) fn rules() -> ProduceConfig {
     ProduceConfig {
         min_isr: MinIsr(1),
@@ -78,12 +78,12 @@ pub(crate) fn rules() -> ProduceConfig {
     }
 }
 
-/// What the partitions of a node share whose data directory is `dir`.
+/// The replication state that a node's partitions share. `dir` is the data directory.
 pub(crate) fn replication(node: NodeId, env: &Env, dir: &Path) -> Arc<Replication> {
     replication_with(node, env, dir, None)
 }
 
-/// The same, where so many bytes of the disk are not for records of users.
+/// Like [`replication`], with `reserve` bytes of the disk that user records may not fill.
 fn replication_with(node: NodeId, env: &Env, dir: &Path, reserve: Option<u64>) -> Arc<Replication> {
     let lag_max = Duration::from_secs(30);
     let disk_space = DiskSpace::new(env.clone(), dir.to_owned(), reserve);
@@ -97,24 +97,24 @@ fn replication_with(node: NodeId, env: &Env, dir: &Path, reserve: Option<u64>) -
     )
 }
 
-/// The machine's own disk and clocks.
+/// An environment with the real disk and clocks.
 pub(crate) fn env() -> Env {
     Env {
         disk: Arc::new(RealDisk::new()),
         clock: Clock::real(),
         rng: Rng::from_entropy(),
-        // A test that fails takes the logs away under their tasks.
+        // Exits are ignored, because a failing test removes the logs while their tasks still run.
         exit: Exit::with(|_, _| {}),
         waits: chronik_io::Waits::default(),
     }
 }
 
-/// The partitions of a node that reaches no other one. It is registered as [`broker`] says.
+/// The replica manager of a node that cannot reach any other. Its ids match the registration from [`broker`].
 pub(crate) async fn replica_manager(node: NodeId, env: &Env, dir: &Path) -> Arc<ReplicaManager> {
     replica_manager_with(node, env, dir, None).await
 }
 
-/// The same, where so many bytes of the disk are not for records of users.
+/// Like [`replica_manager`], with `reserve` bytes of the disk that user records may not fill.
 pub(crate) async fn replica_manager_with(
     node: NodeId,
     env: &Env,
@@ -140,7 +140,7 @@ pub(crate) async fn replica_manager_with(
     )
 }
 
-/// The page of `/metrics` with what `add` puts there.
+/// Returns the `/metrics` page with the metrics that `add` adds.
 pub(crate) fn scraped(add: impl FnOnce(&mut Scrape)) -> String {
     let mut scrape = Scrape::default();
     add(&mut scrape);

@@ -44,7 +44,7 @@ impl PatternFilter {
         }
     }
 
-    /// `None` for UNKNOWN and for unassigned codes.
+    /// Returns `None` for UNKNOWN and for unassigned codes.
     #[must_use]
     pub fn from_code(code: i8) -> Option<Self> {
         match code {

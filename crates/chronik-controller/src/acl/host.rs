@@ -9,12 +9,12 @@ use super::WILDCARD;
 pub(super) struct Network {
     /// Sorts first, so that a lookup can step from one prefix length to the next.
     pub(super) prefix_len: u8,
-    /// Zero after the prefix.
+    /// The network address. The bits after the prefix are zero.
     bits: u128,
 }
 
 impl Network {
-    /// `None` for text that matches no address, such as a host name.
+    /// Parses the host of an ACL. Returns `None` for text that matches no address, such as a host name.
     pub(super) fn parse(host: &str) -> Option<Self> {
         if host == WILDCARD {
             return Some(Self {

@@ -7,11 +7,11 @@ const PROTECTED_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state"
 /// A preset of `chronik acl add` and `chronik apply`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// Sees everything, also records, and changes nothing.
+    /// Can read everything, including records, and can change nothing.
     Viewer,
-    /// Also writes to and manages topics, schemas and consumer groups.
+    /// A viewer that can also write to and manage topics, schemas and consumer groups.
     Editor,
-    /// Also manages the cluster, its users and its ACLs.
+    /// An editor that can also manage the cluster, its users and its ACLs.
     Admin,
 }
 
@@ -31,8 +31,8 @@ impl Role {
         (ResourceType::TransactionalId, WILDCARD),
     ];
 
-    /// The DENY ACLs that go with one of its ACLs. They keep an editor of all topics, or of a prefix, from changing the
-    /// cluster's own topics.
+    /// The DENY ACLs that accompany one of the role's ALLOW ACLs. They keep an editor of all topics, or of a prefix,
+    /// from changing the cluster's internal topics.
     #[must_use]
     pub fn exceptions(self, allowed: &Acl) -> Vec<Acl> {
         use AclOperation::{All, AlterConfigs, Create, Delete, Write};
@@ -58,7 +58,8 @@ impl Role {
         topics.flat_map(denials).collect()
     }
 
-    /// Its operations on a resource. A viewer lacks READ on a consumer group, with which it could move the offsets.
+    /// The role's operations on a resource type. A viewer lacks READ on consumer groups, because READ would let it
+    /// change the offsets.
     #[must_use]
     pub const fn operations(self, resource_type: ResourceType) -> &'static [AclOperation] {
         use AclOperation::{All, Describe, DescribeConfigs, Read};

@@ -17,13 +17,13 @@ use super::{Acl, AclOperation, Acls, PatternType, Permission, Resource};
 pub struct AuthorizerConfig {
     /// `super.users`
     pub super_users: BTreeSet<Principal>,
-    /// `allow.everyone.if.no.acl.found`. It does not cover single sign-ons.
+    /// `allow.everyone.if.no.acl.found`. It does not apply to OIDC principals.
     pub allow_everyone_if_no_acl_found: bool,
 }
 
 impl AuthorizerConfig {
-    /// Reads the value of `super.users`: principals separated by semicolons. The error is the first
-    /// entry that is no principal.
+    /// Parses the value of `super.users`: principals separated by semicolons. The error is the first entry that is not
+    /// a principal.
     pub fn parse_super_users(text: &str) -> Result<BTreeSet<Principal>, &str> {
         let entries = text.split(';').map(str::trim).filter(|e| !e.is_empty());
         entries
@@ -83,7 +83,8 @@ impl fmt::Display for Ruling<'_> {
     }
 }
 
-/// Decides an action. Of several ACLs with the deciding permission, the most specific pattern is named.
+/// Authorizes an action. If several ACLs have the deciding permission, the result names the one with the most specific
+/// pattern.
 #[must_use]
 pub fn authorize<'a>(config: &AuthorizerConfig, acls: &'a Acls, action: Action<'_>) -> Ruling<'a> {
     if config.super_users.contains(action.principal) {
@@ -139,7 +140,7 @@ pub fn authorize_any_topic_write(
         })
 }
 
-/// An ALLOW implies DESCRIBE or DESCRIBE_CONFIGS; a DENY implies nothing.
+/// Whether an ACL applies to an operation. An ALLOW can imply DESCRIBE or DESCRIBE_CONFIGS; a DENY implies nothing.
 fn applies_to(acl: &Acl, operation: AclOperation) -> bool {
     use AclOperation as Op;
     let is_implied = matches!(

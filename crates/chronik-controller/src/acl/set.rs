@@ -21,7 +21,7 @@ use super::{
 /// A set of ACLs. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Acls {
-    /// By resource name, within each resource type and pattern type. No map is empty.
+    /// An index by resource name for each resource type and pattern type. No index is empty.
     by_pattern: OrdMap<(ResourceType, PatternType), Index>,
     /// The ACLs that allow WRITE on a topic, by principal.
     topic_writers: Index,
@@ -29,7 +29,7 @@ pub struct Acls {
     text_bytes: usize,
 }
 
-/// No value is empty.
+/// ACLs by resource name or by principal. A key without ACLs is removed.
 type Index = OrdMap<String, Entries>;
 
 /// ACLs sorted by principal, then by network.
@@ -43,9 +43,9 @@ struct Entry {
 }
 
 impl Acls {
-    /// The most ACLs that a cluster stores.
+    /// The limit on the number of ACLs in a cluster.
     pub const COUNT_MAX: usize = 100_000;
-    /// The most bytes of resource names, principals and hosts in all ACLs together.
+    /// The limit on the total bytes of resource names, principals and hosts in all ACLs.
     pub const TEXT_BYTES_MAX: usize = 16 << 20;
 
     /// The number of ACLs.
@@ -253,13 +253,14 @@ fn prefixes<'a, 'n>(
                 upper = Bound::Excluded(common);
                 return Some(entries);
             }
-            // A longer prefix of the name would sort after this key.
+            // Any prefix of the name that is longer than `common` would sort after this key, so the search can skip to
+            // `common`.
             upper = Bound::Included(common);
         }
     })
 }
 
-/// Of one principal's entries, those whose network contains the address: one search per prefix length.
+/// Selects from one principal's entries the ACLs whose network contains the address, with one search per prefix length.
 fn of_address(entries: &[Arc<Entry>], address: IpAddr) -> impl Iterator<Item = &Acl> {
     let prefix_len = |entry: &Arc<Entry>| entry.network.map(|network| network.prefix_len);
     let mut rest = &entries[entries.partition_point(|entry| entry.network.is_none())..];

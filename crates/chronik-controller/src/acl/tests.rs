@@ -1,4 +1,4 @@
-//! The index against a scan of all ACLs, and Kafka's rules by example.
+//! Tests that compare the index with a scan of all ACLs, and examples of Kafka's rules.
 
 use core::net::IpAddr;
 
@@ -10,7 +10,7 @@ use proptest::sample::select;
 
 use super::*;
 
-/// (host of an ACL, the addresses of [`ADDRESSES`] that it matches)
+/// Hosts of ACLs, each with the indexes of the [`ADDRESSES`] that it matches.
 const HOSTS: &[(&str, &[usize])] = &[
     ("*", &[0, 1, 2, 3]),
     ("10.0.0.1", &[0]),

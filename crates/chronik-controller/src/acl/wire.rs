@@ -1,4 +1,4 @@
-//! ACLs and filters as bytes, in metadata records and forwarded requests. Codes are Kafka's.
+//! The encoding of ACLs and filters in metadata records and forwarded requests. The codes are Kafka's.
 //!
 //! ```text
 //! acl:    resource type u8, pattern type u8, name, principal, host, operation u8, permission u8

@@ -12,7 +12,7 @@ use crate::record::{MAX_RECORDS_PER_USER_REQUEST, MetadataRecord};
 /// How many ACLs the filters of one request may be compared with: 100 scans of a full set.
 const COMPARISONS_MAX: usize = 100 * Acls::COUNT_MAX;
 
-/// The result of each ACL, in order.
+/// Creates ACLs, and returns the result for each, in order.
 pub(super) fn create(
     image: &MetadataImage,
     wanted: &[Acl],
@@ -41,7 +41,7 @@ pub(super) fn create(
     Ok(results.collect())
 }
 
-/// The ACLs that each filter matched. A request over a limit deletes nothing.
+/// Deletes ACLs, and returns the ones that each filter matched. A request that exceeds a limit deletes nothing.
 pub(super) fn delete(
     image: &MetadataImage,
     filters: &[AclFilter],

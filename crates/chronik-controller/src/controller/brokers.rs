@@ -29,7 +29,7 @@ pub(super) fn register(
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<BrokerEpoch> {
     let Some(cluster_id) = image.cluster_id() else {
-        // The cluster is still being created: the broker's lifecycle tries again.
+        // The cluster is still being created. The broker will retry its registration.
         return Err(ApiError::bare(ErrorCode::NotController));
     };
     check_cluster(cluster_id, request.cluster_id)?;
@@ -68,7 +68,7 @@ pub(super) fn register(
         end_previous_broker_epoch(image, departed, request, before, records);
     }
     if let Drain::Removed(_) = image.node_intent(request.node).drain {
-        // Another directory under the id of a removed node is a new node.
+        // A different directory that registers with the id of a removed node is a new node.
         set_intent(image, request.node, NodeIntent::default(), records);
     }
     records.push(MetadataRecord::BrokerRegistered(BrokerRegistered {
@@ -84,8 +84,8 @@ pub(super) fn register(
     Ok(amends.unwrap_or(assumed))
 }
 
-/// Whether a new process may take the place of the registered one. The directory's lock proves the
-/// old one dead if the directory is the same; otherwise its session must have ended.
+/// Whether a new process may replace the registered one. If the directory is the same, its lock proves that the old
+/// process has ended. Otherwise the old session must have expired.
 fn supersedes(before: &BrokerRegistration, request: &RegisterBroker, assumed: BrokerEpoch) -> bool {
     before.broker_epoch != assumed && (before.directory_id == request.directory_id || before.fenced)
 }
@@ -157,11 +157,11 @@ fn end_previous_broker_epoch(
             Loss::Everything
         };
         match request.directory_state {
-            // Another directory may be an outdated one, whatever state it reports.
+            // A different directory may be outdated, whatever state it reports.
             _ if !same_directory || request.damaged.contains(&(topic.id, id)) => Some(worst),
             DirectoryState::Clean if is_last => None,
-            // An old copy of a directory also reports a clean shutdown. As the last leader it would be elected, and a
-            // replica that returns later would be truncated to it.
+            // An old copy of a directory also reports a clean shutdown. If it were trusted, the broker would be elected
+            // as the last leader, and a replica that returns later would be truncated to its outdated log.
             DirectoryState::Clean => Some(worst),
             // The topic may have been `quorum-memory` when its last records were written.
             DirectoryState::Intact => {
@@ -174,7 +174,8 @@ fn end_previous_broker_epoch(
     withdraw(image, departed, request.node, &loss, records);
 }
 
-/// Removes a broker, and those that have departed with it, from all leaderships and ISRs.
+/// Removes a broker from all leaderships and ISRs. If it is in `departed`, the other departed brokers leave those
+/// partitions with it.
 fn withdraw(
     image: &MetadataImage,
     departed: &BTreeSet<NodeId>,
@@ -236,7 +237,7 @@ pub(super) fn update_status(
             if fenced {
                 push_status(node, false, false, records);
             }
-            // Also if it is unfenced already: the elections may take several entries.
+            // This also runs for a broker that is already unfenced, because the elections may span several entries.
             elect_leaderless(image, node, records);
         }
         WantedStatus::Fenced => {
@@ -298,8 +299,9 @@ pub(super) fn update_status(
     Ok(())
 }
 
-/// A broker with a full disk or a fault hands its leaderships to healthier replicas, and takes those of less healthy
-/// ones. It leaves each ISR that it holds up and that is large enough without it, so that no write waits until it lags.
+/// Applies a change of a broker's health. A broker with a full disk or a fault hands its leaderships to healthier
+/// replicas, and takes over those of less healthy ones. It leaves each ISR that it delays and that is large enough
+/// without it, so that writes need not wait until it is removed for lagging.
 fn update_health(
     controller: &Controller,
     image: &MetadataImage,
@@ -326,7 +328,7 @@ fn update_health(
             cause: broker.aside,
         });
     }
-    // The partitions are checked in any case: their changes may take several entries.
+    // The partitions are checked even if the status is unchanged, because their changes may span several entries.
     let is_active = |node| image.is_active(node);
     for topic in image.topics() {
         let mut rules = election(image, &topic.name, &is_active, None);
@@ -353,7 +355,7 @@ fn update_health(
                 min_isr,
             );
             let may_leave = least.is_some_and(|least| isr.len() >= least);
-            // No follower could ever rejoin a leader that it cannot reach, so a member of the ELR takes over.
+            // Followers can never rejoin the ISR of an unreachable leader, so a member of the ELR takes over.
             let can_lead = |other: &NodeId| {
                 image
                     .broker(*other)
@@ -362,7 +364,8 @@ fn update_health(
             let yields_to_elr = request.status == WantedStatus::Unreachable
                 && state.isr == [node]
                 && state.elr.iter().any(can_lead);
-            // A broker that does harm only as a follower is better left as the leader where it has to stay in the ISR.
+            // If a broker delays replication only as a follower and has to stay in the ISR, it is better to keep it as
+            // the leader.
             let leads_well = broker.has_fault()
                 && controller
                     .holdups
@@ -408,7 +411,7 @@ fn elect_leaderless(image: &MetadataImage, node: NodeId, records: &mut Vec<Metad
     }
 }
 
-/// Removes a broker for good. A partition that only it had waits for its return.
+/// Unregisters a broker. A partition whose only replica it had stays offline until it returns.
 pub(super) fn remove(
     image: &MetadataImage,
     voters: &BTreeSet<NodeId>,

@@ -25,11 +25,11 @@ use crate::{record_losses, registry_topic};
 const TEXT_BYTES_MAX: usize = 32_767;
 /// The longest name of a group or subscription that gets its first configuration, in bytes.
 const RESOURCE_NAME_BYTES_MAX: usize = 255;
-/// The most configurations of one resource, and their bytes.
+/// The limits on the number and the total size of one resource's configurations.
 const CONFIGS_MAX: usize = 1_000;
 const CONFIGS_BYTES_MAX: usize = 1 << 20;
-/// The most groups and client metrics subscriptions with configurations: unlike topics and
-/// brokers they need not exist.
+/// The limit on groups and client metrics subscriptions with configurations. Unlike topics and brokers, they can be
+/// configured without existing.
 pub(super) const NAMED_RESOURCES_MAX: usize = 100_000;
 
 pub(super) fn alter(
@@ -99,7 +99,8 @@ fn alter_one(
         apply_op(resource, name, op, &mut after)?;
     }
     if let ConfigResource::Topic(name) = resource {
-        // AlterConfigs removes what it does not name, which must not release the topic by accident.
+        // AlterConfigs removes every configuration that it does not name, which must not end the schema registry's
+        // ownership of the topic by accident.
         let is_dropped = alteration.replace && !after.contains_key(registry_topic::OWNED);
         if is_dropped && registry_topic::is_owned(&before) {
             return Err(registry_topic::refusal(
@@ -134,7 +135,7 @@ fn alter_one(
     Ok(records)
 }
 
-/// Whether there is such a resource, or can be.
+/// Checks that the resource exists, or that it may get its first configuration.
 fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> ItemResult<()> {
     match resource {
         ConfigResource::Topic(name) => check_topic(image, name),
@@ -160,12 +161,13 @@ fn too_much(why: &str) -> ApiError {
     ApiError::new(ErrorCode::PolicyViolation, why)
 }
 
-/// A client could fill the metadata log otherwise.
+/// Limits the number and size of a resource's configurations, so that a client cannot fill the metadata log.
 pub(super) fn check_sizes(configs: &BTreeMap<String, String>) -> ItemResult<()> {
     let texts = configs.iter().flat_map(|(name, value)| [name, value]);
     let is_long = texts.clone().any(|text| text.len() > TEXT_BYTES_MAX);
     let bytes: usize = texts.map(String::len).sum();
-    // What leaders and the controller rest on finds room whatever else is set.
+    // `min.insync.replicas` is exempt from the count, because leaders and the controller depend on it and it must
+    // always be possible to set.
     let count = configs.keys().filter(|name| *name != MIN_ISR).count();
     if is_long || count > CONFIGS_MAX || bytes > CONFIGS_BYTES_MAX {
         return Err(too_much(
@@ -175,7 +177,7 @@ pub(super) fn check_sizes(configs: &BTreeMap<String, String>) -> ItemResult<()> 
     Ok(())
 }
 
-/// What the cluster once said of all topics is changed, never taken back.
+/// Rejects the removal of the cluster-wide `min.insync.replicas`. Once set, it can only be changed.
 fn check_kept(
     resource: &ConfigResource,
     before: &BTreeMap<String, String>,
@@ -216,7 +218,7 @@ fn validate(
     }
 }
 
-/// What is wrong with the request itself, whatever there is to alter.
+/// Rejects duplicate keys and null values, which are invalid for any resource.
 fn check_ops(ops: &[(String, AlterConfigOp)]) -> ItemResult<()> {
     let mut touched = BTreeSet::new();
     if !ops.iter().all(|(name, _)| touched.insert(name)) {
@@ -255,7 +257,7 @@ fn check_topic(image: &MetadataImage, name: &TopicName) -> ItemResult<()> {
     }
 }
 
-/// Type and default of a configuration, where a table has it.
+/// The type and default of a configuration, if the resource's table has it.
 fn row(resource: &ConfigResource, name: &str) -> Option<(ConfigType, &'static str)> {
     match resource {
         ConfigResource::Topic(_) => topic_config(name).map(|row| (row.kind, row.default)),
@@ -299,7 +301,7 @@ fn apply_op(
     let default = config.map_or("", |(_, default)| default);
     let present = configs.get(name).map_or(default, String::as_str);
     let mut items: Vec<_> = list(present).collect();
-    // Nothing counts as one empty item, which most lists then refuse.
+    // An empty value counts as one empty item, which the validation of most lists then rejects.
     let empty = value.trim().is_empty().then_some("");
     for item in list(value).chain(empty) {
         match op {
@@ -313,7 +315,8 @@ fn apply_op(
     Ok(())
 }
 
-/// Kafka's broker judges its own configurations before the controller does, in other words.
+/// The message for APPEND or SUBTRACT on a configuration that is not a list. It differs for brokers, because Kafka's
+/// broker validates its own configurations before the controller does.
 fn not_a_list(resource: &ConfigResource, verb: &str, name: &str, is_known: bool) -> String {
     let is_broker = matches!(
         resource,
@@ -346,7 +349,8 @@ fn differences(
         .collect()
 }
 
-/// An older controller would refuse every later change of a topic that has one of these configurations.
+/// Checks the feature levels that these configurations need. Otherwise an older controller would reject every later
+/// change of the topic.
 pub(super) fn check_levels(
     image: &MetadataImage,
     configs: &BTreeMap<String, String>,

@@ -18,9 +18,9 @@ use crate::record::MetadataRecord;
 /// Any user may create tokens, so their number and size are limited.
 pub(super) const TOKENS_MAX: usize = 50_000;
 pub(crate) const TOKENS_PER_OWNER_MAX: usize = 2_000;
-/// The length of a token's owner, requester and renewers together.
+/// The limit on the total length of a token's owner, requester and renewers.
 const PRINCIPAL_BYTES_MAX: usize = 4096;
-/// Expired tokens that one decision removes.
+/// The limit on the expired tokens that one decision removes.
 const REMOVALS_MAX: usize = 5_000;
 
 /// Returns one result for each user, by name.
@@ -108,7 +108,7 @@ fn first_decoy_key(stored: &Credentials, key: &SecretBytes) -> Option<Credential
     is_first.then(|| CredentialRecord::DecoyKeySet(key.clone()))
 }
 
-/// Returns whether the user got the credentials. An existing user keeps its password.
+/// Creates the admin user, and returns whether it got the credentials. An existing user keeps its password.
 pub(super) fn create_admin(
     image: &MetadataImage,
     request: &CreateAdmin,
@@ -135,7 +135,7 @@ pub(super) fn create_admin(
     Ok(is_new)
 }
 
-/// Returns the token's expiry, which is the present time after a removal.
+/// Creates, renews or removes tokens. Returns the token's expiry, or the current time after a removal.
 pub(super) fn alter_token(
     image: &MetadataImage,
     request: &AlterToken,
@@ -155,7 +155,7 @@ pub(super) fn alter_token(
             principal,
             expiry,
         } => {
-            // Timing can reveal only a digest, which is not a credential.
+            // The comparison need not be constant-time: timing can reveal only a digest, which is not a credential.
             let token = stored.tokens().find(|t| t.hmac_digest == *hmac_digest);
             let token = token.ok_or(ApiError::bare(ErrorCode::DelegationTokenNotFound))?;
             if !token.is_managed_by(principal) {

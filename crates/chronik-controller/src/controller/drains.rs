@@ -1,4 +1,4 @@
-//! Checks the drain or removal of a node, and plans its moves. Every refusal names a step that leads on.
+//! Validates the drain or removal of a node, and plans its moves. Every rejection names the operator's next step.
 
 use chronik_types::{ErrorCode, NodeId};
 
@@ -12,12 +12,12 @@ use crate::operation::Plan;
 use crate::planner::{OFFLINE, Planner, Shrink};
 use crate::record::MetadataRecord;
 
-/// How far a node is to leave.
+/// Whether a node is only drained, or also removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Departure {
     Drain,
     Remove,
-    /// Also if partitions are left with fewer replicas.
+    /// Removes the node even if that leaves partitions with fewer replicas.
     RemoveAndShrink,
 }
 
@@ -34,7 +34,8 @@ pub(super) fn drain(
         return Ok(Plan::default());
     }
     check_known(controller, image, node)?;
-    // Other moves may be waiting for a node that is down or full, so such a node need not wait for them.
+    // A node that is down or full is drained without waiting for other moves, because those may be waiting for this
+    // node.
     if intent.takes_replicas() && moves::can_replicate(image, node) {
         check_idle(image)?;
     }
@@ -62,7 +63,7 @@ pub(super) fn drain(
     };
     set_intent(image, node, NodeIntent { drain, ..intent }, records);
     let mut plan = queue_whole(image, planner, MoveCause::Drain, records);
-    // The refusal for an offline partition has its next step already.
+    // The rejection for an offline partition already names the next step.
     if plan.unplaced.iter().all(|item| item.reason != OFFLINE) {
         let may_shrink = drain == Drain::Removing && shrink != Shrink::AllTopics;
         advise(image, &mut plan, (node, remaining), may_shrink);
@@ -70,7 +71,7 @@ pub(super) fn drain(
     Ok(plan)
 }
 
-/// Adds the ways out to a refusal for lack of nodes or of room on them.
+/// Adds the possible remedies to a rejection that is due to too few nodes or too little capacity on them.
 fn advise(
     image: &MetadataImage,
     plan: &mut Plan,

@@ -20,7 +20,7 @@ use crate::record::{
 use crate::request::{ElectLeaders, ElectionType};
 use crate::response::{BalancedLeaders, PartitionResults};
 
-/// The most leaderships one decision moves, as in Kafka.
+/// The limit on the leaderships that one decision moves, as in Kafka.
 pub(super) const MOVED_AT_ONCE: usize = 1000;
 
 /// Handles ElectLeaders. If the request names no partitions, the response omits those that need no election.
@@ -181,7 +181,8 @@ impl<'a> Elections<'a> {
         }
         let refuse = |text| Err(ApiError::new(ErrorCode::EligibleLeadersNotAvailable, text));
         match rivals.iter().find(|node| end_of(node).is_none()) {
-            // A node of an older release collects no ends where there is no choice.
+            // A node of an older release does not collect log ends if there is no choice between replicas, so missing
+            // ones are not an error here.
             Some(_)
                 if rivals.len() == 1
                     || rivals
@@ -206,9 +207,9 @@ impl<'a> Elections<'a> {
 /// Updates partitions after a configuration change: the ELR depends on `min.insync.replicas`, and enabling unclean
 /// election may give a partition a leader.
 ///
-/// A higher `min.insync.replicas` always raises the partition epoch. That refuses the proposals of a leader that still
-/// commits with the old value. Otherwise the replicas that it removes would enter the ELR without all committed
-/// records.
+/// A higher `min.insync.replicas` always raises the partition epoch, so that AlterPartition is rejected from a leader
+/// that still commits with the old value. Otherwise the replicas that the leader removes would enter the ELR without
+/// all committed records.
 pub(super) fn reconsider(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
     const NAMES: &[&str] = &["min.insync.replicas", "unclean.leader.election.enable"];
     let resources: BTreeSet<_> = records

@@ -1,9 +1,8 @@
-//! Feature levels: which may be finalised.
+//! UpdateFeatures: which feature levels may be finalised.
 //!
-//! A level is one that every registered broker works at, fenced ones too: they may come back. The
-//! levels that say how metadata is written are never lowered, because older software could not read
-//! what is there. `transaction.version` depends on level 4 of `chronik.version`, and the features
-//! of the group protocols on level 7.
+//! Every registered broker must support the level, including fenced brokers, which may return. The levels that define
+//! the metadata format are never lowered, because an older release could not read the existing metadata.
+//! `transaction.version` depends on level 4 of `chronik.version`, and the features of the group protocols on level 7.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, SupportedFeature};
 use crate::request::{FeatureUpdate, UpdateFeatures, UpgradeType};
 
-/// What the format of metadata depends on.
+/// The features that define the metadata format.
 const OF_METADATA: &[&str] = &["metadata.version", "chronik.version"];
 
 pub(super) fn update(
@@ -24,7 +23,7 @@ pub(super) fn update(
     request: &UpdateFeatures,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<()> {
-    // Of a feature that is named twice the last counts, as in Kafka.
+    // If a feature is named twice, the last update counts, as in Kafka.
     let updates: BTreeMap<_, _> = request
         .updates
         .iter()
@@ -61,7 +60,7 @@ pub(super) fn update(
     Ok(())
 }
 
-/// Kafka's checks in its order and words.
+/// Validates one update with Kafka's checks, in the same order and with the same messages.
 fn check(
     settings: &ControllerSettings,
     image: &MetadataImage,

@@ -7,7 +7,7 @@ use crate::acl::Acls;
 use crate::image::MetadataImage;
 
 impl MetadataImage {
-    /// For each limit at which the controller refuses further entries: its name, the usage and the limit.
+    /// The name, usage and maximum of each limit at which the controller rejects further entries.
     #[must_use]
     pub fn limit_usage(&self) -> [(&'static str, usize, usize); 5] {
         [

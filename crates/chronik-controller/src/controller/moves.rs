@@ -1,4 +1,4 @@
-//! Carries planned moves out, cancels them, and completes the removal of drained nodes.
+//! Executes and cancels planned moves, and completes the removal of drained nodes.
 //!
 //! ```text
 //! queued ─(a slot is free, its nodes are up)─► reassignment ─(complete)─► preferred leader, entry deleted
@@ -21,7 +21,7 @@ use crate::record::{MetadataRecord, PartitionRegistration};
 /// The cause of a move that AlterPartitionReassignments started.
 pub const KAFKA_REASSIGNMENT: &str = "kafka-api";
 
-/// The most records of one step, so that leaderships move in small batches.
+/// The limit on the records of one step, so that leaderships move in small batches.
 const RECORDS_MAX: usize = 200;
 
 /// Whether a node's drain or removal is unfinished.
@@ -33,7 +33,7 @@ pub(super) fn is_leaving(image: &MetadataImage, node: NodeId) -> bool {
     }
 }
 
-/// Whether a node is active and has room on its disk.
+/// Whether a node is active, has free disk space and has not stepped aside.
 pub(super) fn can_replicate(image: &MetadataImage, node: NodeId) -> bool {
     let broker = image.broker(node);
     broker.is_some_and(|broker| broker.is_active() && broker.is_healthy())
@@ -61,7 +61,7 @@ pub(super) fn advance(
         let copies = new
             .clone()
             .any(|node| !state.former_replicas().contains(node));
-        // A move that waits for a node takes no slot: it would hold up all others.
+        // A move that waits for a node does not count towards `concurrent_max`, because it would block all other moves.
         let can_run = state.leader.is_some()
             && new
                 .all(|node| can_replicate(image, *node) || state.former_replicas().contains(node));
@@ -106,15 +106,16 @@ pub(super) fn advance(
             push_change(topic, id, started, records);
         }
     }
-    // Only in a step of its own: a move that starts in this one may name the node.
+    // Removals complete only in a step without other records, because a move that starts in this step may target the
+    // node.
     if records.is_empty() {
         advanced.removed = complete_removals(controller, image, records);
     }
     advanced
 }
 
-/// Gives all partitions but `except` their preferred leaders: the first ones at once, the others as
-/// planned moves without a change of replicas, which complete in batches.
+/// Moves all partitions but `except` to their preferred leaders. The first ones move at once. The rest become planned
+/// moves with unchanged replicas, which complete in batches.
 pub(super) fn elect_preferred(
     image: &MetadataImage,
     except: &BTreeSet<(TopicId, PartitionId)>,
@@ -143,7 +144,8 @@ pub(super) fn elect_preferred(
     }
 }
 
-/// Takes the vote from nodes that are being removed and have no replicas, and then unregisters them.
+/// Completes the removal of nodes that have no replicas left: first removes them from the voters, and then unregisters
+/// them.
 fn complete_removals(
     controller: &Controller,
     image: &MetadataImage,
@@ -225,8 +227,8 @@ fn stop_draining(
     records: &mut Vec<MetadataRecord>,
 ) {
     let before = image.node_intent(node);
-    // A removal that has asked for the vote and not got it yet leaves it with the node. Raft may be
-    // taking it at this moment, so the intent must ask for it back.
+    // If the removal has not yet taken the node out of the voters, the node stays a voter. Raft may be removing it at
+    // this moment, so the intent must request the vote explicitly.
     let keeps_vote = before.drain == Drain::Removing && controller.voters.contains(&node);
     let intent = NodeIntent {
         drain: Drain::Off,

@@ -17,7 +17,7 @@ use crate::operation::{Operate, Operation, Plan, Unplaced};
 use crate::planner::{OFFLINE, Planner, Shrink};
 use crate::record::{MetadataRecord, PartitionRegistration};
 
-/// The most topics that one error message names.
+/// The limit on the topics that one error message names.
 const NAMED_MAX: usize = 10;
 
 pub(super) fn operate(
@@ -108,7 +108,7 @@ fn rebalance(
         planner.rebalance();
     }
     let plan = queue(planner, MoveCause::Rebalance, records);
-    // Otherwise the last move to complete does this.
+    // If there are moves, the preferred leaders are elected when the last one completes.
     if idle.is_ok() && plan.moves.is_empty() {
         moves::elect_preferred(image, &BTreeSet::new(), records);
     }
@@ -216,7 +216,7 @@ fn busy<T>(what: &str) -> ItemResult<T> {
     ))
 }
 
-/// Refuses while any partition is moving.
+/// Fails while a node is draining or any partition is moving.
 pub(super) fn check_idle(image: &MetadataImage) -> ItemResult<()> {
     if let Some(node) = image
         .draining_nodes()
@@ -269,7 +269,8 @@ pub(super) fn partition_in(
     })
 }
 
-/// Moves leaderships away from a node, or gives it back those whose preferred leader it is.
+/// Starts or ends a node's maintenance. The start moves its leaderships away, and the end returns those for which it is
+/// the preferred leader.
 fn maintenance(image: &MetadataImage, node: NodeId, on: bool, records: &mut Vec<MetadataRecord>) {
     let intent = NodeIntent {
         maintenance: on,

@@ -157,7 +157,7 @@ pub(super) fn alter(
     for (id, items) in &request.topics {
         let mut asked = BTreeSet::new();
         let mut answer = |item: &AlterPartitionItem| {
-            // A second proposal for the partition is based on the epoch that the first has replaced.
+            // A second proposal for the same partition is stale, because the first has replaced its partition epoch.
             let result = if asked.insert(item.partition) {
                 alter_one(controller, image, request.node, *id, item, records)
             } else {
@@ -171,9 +171,9 @@ pub(super) fn alter(
     Ok(results)
 }
 
-/// Whether a replica may be in the ISR. A broker whose disk is full joins that of a user's topic only while
-/// it is below `min.insync.replicas`, so that open transactions can end. One that has stepped aside joins an ISR that
-/// it holds up only while that is too small, in every topic.
+/// Whether a replica may be in the ISR. A broker with a full disk joins the ISR of a user topic only while it is below
+/// `min.insync.replicas`, so that open transactions can end. In every topic, a broker that has stepped aside joins an
+/// ISR that it would delay only while that ISR is too small.
 pub(super) fn may_follow(
     controller: &Controller,
     image: &MetadataImage,
@@ -221,7 +221,7 @@ fn alter_one(
     if !known || proposed.len() != item.isr.len() || proposed.is_empty() {
         return refuse(ErrorCode::InvalidRequest);
     }
-    // The leader yields to a replica outside the ISR, which has records that the ISR lacks.
+    // A proposal without any current ISR member hands the leadership to a replica that has records which the ISR lacks.
     let is_yield = before.isr.iter().all(|node| !proposed.contains(node));
     let eligible = item.isr.iter().all(|(node, broker_epoch)| {
         image.broker(*node).is_some_and(|broker| {
@@ -257,9 +257,10 @@ fn alter_one(
     }
 }
 
-/// Removes the followers with a full disk or a fault that `isr` does not need, those that are joining first. The high
-/// watermark would otherwise wait for them until they lag. Once all new replicas of a reassignment are in
-/// sync, those that it removes do not count: it could never end without the full ones.
+/// Removes from `isr` the followers with a full disk or a fault that it does not need, starting with those that are
+/// only now joining. Otherwise the high watermark would wait for them until they are removed for lagging. Once all new
+/// replicas of a reassignment are in sync, the replicas that it removes do not count towards the ISR's size. If they
+/// did, new replicas with a full disk would be dropped, and the reassignment could never complete.
 fn drop_spared_followers(
     controller: &Controller,
     image: &MetadataImage,

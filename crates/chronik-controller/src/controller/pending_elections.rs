@@ -31,7 +31,8 @@ impl MetadataImage {
         let rules = election(self, &topic.name, &is_active, None);
         rules.change(state, &[])?.leader?;
         let is_unclean = !state.elr.iter().any(|node| is_active(*node));
-        // After an unclean election, a longer log may be of the history that it has ended.
+        // After an unclean election, a longer log outside the ELR may belong to the history that this election
+        // discarded.
         let admits_others = is_unclean || state.unclean_epoch.is_none();
         let takes_part = |node: &NodeId| {
             is_active(*node)
@@ -60,7 +61,8 @@ impl MetadataImage {
     }
 }
 
-/// Elects the chosen leaders, unless a partition or a broker has changed since the logs were compared. Returns how many.
+/// Elects the chosen leaders, unless a partition or a broker has changed since the logs were compared. Returns the
+/// number of elections.
 pub(super) fn complete(
     image: &MetadataImage,
     chosen: &[ChosenLeader],

@@ -9,10 +9,10 @@ use crate::image::{Capability, MetadataImage};
 use crate::quota::{AlterClientQuotas, QuotaEntity};
 use crate::record::MetadataRecord;
 
-/// The most entities that have quotas.
+/// The limit on the entities that have quotas.
 pub(super) const ENTITIES_MAX: usize = 10_000;
 
-/// One result per entry, in the request's order.
+/// Alters quotas, and returns one result per entry, in the request's order.
 pub(super) fn alter(
     image: &MetadataImage,
     request: &AlterClientQuotas,

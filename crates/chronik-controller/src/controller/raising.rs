@@ -1,11 +1,11 @@
-//! Internal topics that were created while fewer brokers were there get the replicas they lack.
+//! Adds the missing replicas to internal topics that were created when the cluster had fewer brokers.
 //!
 //! ```text
 //! too few replicas ─► one more, which is being added ─(the leader proposes it)─► in the ISR ─► …
 //! ```
-//! One partition of a topic at a time: copying never takes more than a share of the machines, and an
-//! addition lowers nobody's safety: min ISR does not count it before it is in sync. Absent: topics of
-//! users, which keep what they were given.
+//! Only one partition of a topic grows at a time, so that replication uses only part of the machines' capacity.
+//! An addition does not reduce safety, because min ISR does not count the replica before it is in sync.
+//! Absent: user topics, which keep their replication factor.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::image::{BrokerRegistration, MetadataImage, TopicImage};
 use crate::record::{MetadataRecord, PartitionRegistration};
 use crate::request::WantedReplicas;
 
-/// The number of replicas added.
+/// Adds at most one replica to each topic, and returns the number added.
 pub(super) fn raise(
     image: &MetadataImage,
     wanted: &[WantedReplicas],
@@ -49,7 +49,7 @@ pub(super) fn raise(
     records.len()
 }
 
-/// Whether a live broker is still copying one of the topic's partitions.
+/// Whether an active broker is still catching up on one of the topic's partitions.
 fn is_catching_up(image: &MetadataImage, topic: &TopicImage) -> bool {
     topic.partitions().any(|(_, state)| {
         let mut replicas = state.replicas.iter();
@@ -57,9 +57,10 @@ fn is_catching_up(image: &MetadataImage, topic: &TopicImage) -> bool {
     })
 }
 
-/// The partition with one replica more: where the disk has room, in another rack if there is one, where
-/// the fewest replicas of the topic are, then the fewest of all. It becomes the preferred leader if the first replica has more to lead: what a
-/// lone node was created with would else be led by that node for ever.
+/// Returns the partition with one more replica. The broker is chosen by, in this order: good health and free disk
+/// space, an unused rack, the fewest replicas of the topic, and the fewest replicas overall. It becomes the preferred
+/// leader if the current one leads more of the topic's partitions; otherwise a node that started alone would lead all
+/// of them for ever.
 fn add_replica(
     image: &MetadataImage,
     topic: &TopicImage,

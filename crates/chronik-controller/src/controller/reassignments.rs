@@ -1,6 +1,6 @@
-//! An operator gives partitions other replicas, or takes that back (KIP-455).
+//! AlterPartitionReassignments: starts or cancels the reassignment of partitions (KIP-455).
 //!
-//! What becomes of it is `reassignment.rs`: leaders' proposals of in-sync replicas bring it to its end.
+//! `reassignment.rs` has the later steps. A reassignment completes through the leader's AlterPartition requests.
 
 use chronik_types::{ErrorCode, NodeId, PartitionId};
 
@@ -37,8 +37,8 @@ pub(super) fn alter(
     Ok(results)
 }
 
-/// The records that are needed. If a partition is named twice, the last one counts. A planned move of
-/// the partition ends: this request replaces it.
+/// Returns the records for one partition. If a partition is named twice, the last request counts. The request replaces
+/// any planned move of the partition.
 fn alter_one(
     image: &MetadataImage,
     request: &AlterPartitionReassignments,
@@ -49,7 +49,7 @@ fn alter_one(
     let unknown = |what: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, what);
     let id = asked.partition;
     let topic = image.topic(name).ok_or_else(|| {
-        // What cannot be a name is not repeated for every partition asked for.
+        // An oversized name is shortened, because the message is repeated for every partition.
         let name: String = name.chars().take(249).collect();
         unknown(format!("Unable to find a topic named {name}."))
     })?;
@@ -93,8 +93,8 @@ fn check_factor(
     ))
 }
 
-/// The former replicas are back at once; where too few of them are in sync, whoever came stays until they
-/// are. They are not back if nobody may lead then: in that case those who came have what the others lack.
+/// Reverts to the former replicas at once. If too few of them are in sync, the added replicas stay until enough are.
+/// Fails if no former replica could lead, because the added replicas then have records that the former ones lack.
 pub(super) fn cancel(
     rules: &Election<'_>,
     topic: &TopicImage,

@@ -18,39 +18,40 @@ use crate::image::MetadataImage;
 use crate::quorum_recovery::QuorumRecovery;
 use crate::record::{MetadataRecord, PartitionRegistration};
 
-/// More changes of one partition than a survivor can have missed; leaves room for 20,000 recoveries.
+/// How far epochs skip ahead. It exceeds the changes of one partition that a survivor can have missed, and allows
+/// 20,000 recoveries before an overflow.
 const EPOCH_GAP: i32 = 100_000;
-/// A million blocks of producer ids.
+/// How far producer ids skip ahead: a million blocks.
 const PRODUCER_ID_GAP: i64 = 1_000_000_000;
 
 /// The records of a recovery, and its consequences for the operator.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RecoveryPlan {
-    /// To be applied as one decision.
+    /// The records, which must be applied as one decision.
     pub records: Vec<MetadataRecord>,
     /// The partitions that have no in-sync replica on a survivor.
     pub endangered: Vec<(TopicName, PartitionId, PartitionRisk)>,
     /// How many partitions have survivors, but fewer than `min.insync.replicas`.
     pub below_min_isr: usize,
-    /// Whether `chronik.version` is raised, because the mark needs it.
+    /// Whether `chronik.version` is raised, because the `QuorumRecovered` record needs a higher level.
     pub raises_level: bool,
 }
 
 /// What happens to a partition that has no in-sync replica on a survivor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PartitionRisk {
-    /// It is offline until a broker returns that is no voter and did not respond.
+    /// The partition is offline until a broker returns that did not respond and is not a voter.
     WaitsForBroker,
-    /// It is offline until the operator elects an out-of-sync replica.
+    /// The partition is offline until the operator elects an out-of-sync replica.
     NeedsUncleanElection,
-    /// An out-of-sync replica becomes its leader.
+    /// An out-of-sync replica becomes the partition's leader.
     ElectedUncleanly,
-    /// All its replicas were on lost voters.
+    /// All replicas of the partition were on lost voters.
     NoReplicaLeft,
 }
 
 impl RecoveryPlan {
-    /// Plans the recovery `mark` of the cluster in `image`. `survivors` are the nodes that responded.
+    /// Plans the recovery that `mark` describes, for the cluster in `image`. `survivors` are the nodes that responded.
     #[must_use]
     pub fn new(
         image: &MetadataImage,

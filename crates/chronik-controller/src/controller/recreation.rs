@@ -1,6 +1,6 @@
 //! Checks a request to recreate the partitions of lost nodes. `planner/recreation.rs` places them.
 //!
-//! The operator names the nodes, so that a node that restarts at that moment loses nothing.
+//! The operator must name the lost nodes, so that a node that is only restarting at that moment loses no data.
 
 use chronik_types::NodeId;
 

@@ -1,4 +1,4 @@
-//! Transcripts: requests in, what changed and what was answered out.
+//! Transcript tests of the controller: each sends requests, and checks the metadata changes and the responses.
 
 mod acls;
 mod backoff;
@@ -44,7 +44,7 @@ use crate::request::{
 use crate::response::ControllerResponse;
 use crate::{DecisionBatch, MetadataDelta, MetadataEntry};
 
-/// A small generator for tests (splitmix64).
+/// A small random number generator for tests (splitmix64).
 pub(crate) struct Seeded(pub(crate) u64);
 
 impl Random for Seeded {
@@ -65,7 +65,7 @@ fn node(id: i32) -> NodeId {
     NodeId::new(id)
 }
 
-/// A controller, its log and the image it leads to.
+/// A controller with its metadata log and the resulting image.
 struct World {
     controller: Controller,
     random: Seeded,
@@ -73,7 +73,7 @@ struct World {
     log: Vec<MetadataEntry>,
     lives: u64,
     entry_bytes_max: usize,
-    /// Of brokers that register.
+    /// The rack that brokers register with.
     rack: Option<String>,
     features: Vec<SupportedFeature>,
 }
@@ -113,7 +113,7 @@ impl World {
         let before = self.image.clone();
         match self.image.apply(index, &entry) {
             ApplyOutcome::Applied(delta) => {
-                // Deltas may name what was set to what it was; they never miss anything.
+                // A delta may include a value that was set without changing, but it never omits a change.
                 let mut both = delta.clone();
                 both.merge(&MetadataDelta::between(&before, &self.image));
                 assert_eq!(both, delta);
@@ -126,7 +126,7 @@ impl World {
 
     fn submit(&mut self, request: ControllerRequest) -> ControllerResponse {
         let response = self.submit_alone(request);
-        // As the server does, with logs that all end alike.
+        // Completes the pending elections as the server does, with the same log end on every replica.
         let end = crate::LogEnd {
             is_usable: true,
             last_epoch: None,
@@ -154,7 +154,7 @@ impl World {
         response
     }
 
-    /// Leaves elections by log ends pending.
+    /// Submits a request, and leaves the elections that need log ends pending.
     fn submit_alone(&mut self, request: ControllerRequest) -> ControllerResponse {
         let mut batch = DecisionBatch::new(&self.controller, &self.image);
         batch.bytes_max = self.entry_bytes_max;
@@ -173,7 +173,7 @@ impl World {
     }
 
     fn register_from(&mut self, id: i32, dir: u8, state: DirectoryState) -> ControllerResponse {
-        // Who was stopped cleanly was so in his last life.
+        // A broker that shut down cleanly reports its last registered broker epoch.
         let last = self.image.broker(node(id)).map(|last| last.broker_epoch);
         let previous = last.filter(|_| state == DirectoryState::Clean);
         self.register_after(id, dir, state, previous)
@@ -259,7 +259,7 @@ impl World {
         }))
     }
 
-    /// The answers in order, each after what its topic was asked by.
+    /// Deletes topics. Returns one line per result, labelled by whether the topic was requested by name or by id.
     fn delete(&mut self, topics: Vec<TopicRef>) -> String {
         let request = ControllerRequest::DeleteTopics(DeleteTopics { topics });
         let ControllerResponse::DeleteTopics(results) = self.submit(request) else {
@@ -447,7 +447,7 @@ fn configs_are_set_deleted_appended_and_subtracted() {
     );
 }
 
-/// How setting each of `configs`, or deleting it, ends.
+/// Sets each of `configs`, or deletes it if its value is `None`, and returns the result.
 fn alter_all(
     world: &mut World,
     resource: &ConfigResource,
@@ -584,14 +584,14 @@ fn requests_of_one_batch_see_each_other() {
     assert_eq!(error.code, ErrorCode::TopicAlreadyExists);
 }
 
-/// A step of a random history.
+/// One step of a random sequence of requests.
 fn request() -> impl Strategy<Value = (u8, i32, u8)> {
     (0_u8..9, 1_i32..4, 0_u8..4)
 }
 
 proptest! {
-    /// Replaying the log gives the image that the controller worked on; so does a snapshot taken
-    /// anywhere with the rest of the log behind it; and every entry reads back from its bytes.
+    /// Replaying the log gives the controller's image, and so does a snapshot at any entry followed by the rest of the
+    /// log. Every entry survives encoding and decoding.
     #[test]
     fn replay_and_snapshot_give_the_image_that_was_decided_on(
         steps in proptest::collection::vec(request(), 1..60),
@@ -625,7 +625,7 @@ proptest! {
             }
             for topic in world.image.topics() {
                 for (_, p) in topic.partitions() {
-                    // I5: who is fenced leads nothing and is in no ISR.
+                    // I5: a fenced broker is not a leader and is in no ISR.
                     prop_assert!(p.leader.is_none_or(|l| world.image.is_active(l)));
                     prop_assert!(p.isr.iter().all(|n| world.image.is_active(*n)));
                     prop_assert!(p.leader.is_none_or(|l| p.isr.contains(&l)));

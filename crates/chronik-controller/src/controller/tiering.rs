@@ -37,7 +37,8 @@ fn is_on(configs: &Configs, name: &str) -> bool {
     configs.get(name).is_some_and(|value| is_true(value))
 }
 
-/// Checks the valid configurations of a new or changed topic, and keeps or removes [`STORE`] in them.
+/// Applies the rules of tiered storage to the already validated configurations of a new or changed topic, and keeps or
+/// removes [`STORE`] in them.
 pub(super) fn complete(
     settings: &ControllerSettings,
     image: &MetadataImage,
@@ -61,7 +62,8 @@ pub(super) fn complete(
         }
         image.check_level(Capability::Tiering)?;
     }
-    // The brokers' defaults may have changed since, which must not keep the topic from getting its store.
+    // A change of only `STORE` skips the checks, because broker defaults that have changed meanwhile must not keep the
+    // topic from getting its store.
     if !(before.iter().filter(|(name, _)| *name != STORE)).eq(after.iter()) {
         check_enabled(settings, image, topic, after)?;
     }

@@ -1,7 +1,6 @@
 //! Topics: creation and deletion.
 //!
-//! A topic has its partitions, with leader and ISR, from its first moment: all its records are in
-//! one entry.
+//! A topic has its partitions, with leaders and ISRs, as soon as it exists, because all its records are in one entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -256,7 +255,7 @@ fn placed(
     })
 }
 
-/// Adds to the reason why a placement failed that draining brokers did not count.
+/// Appends to the reason for a failed placement that draining brokers did not count.
 pub(super) fn with_draining(image: &MetadataImage, why: String) -> String {
     let draining: Vec<_> = image.draining_nodes().map(|n| n.to_string()).collect();
     match draining.is_empty() {
@@ -268,7 +267,7 @@ pub(super) fn with_draining(image: &MetadataImage, why: String) -> String {
     }
 }
 
-/// Places, or says why that cannot be.
+/// Places the replicas, or returns the reason why that is impossible.
 pub(super) fn place_checked(
     known: &[crate::placement::Candidate<'_>],
     partitions: usize,
@@ -325,7 +324,7 @@ fn assigned(image: &MetadataImage, topic: &CreatableTopic) -> ItemResult<Vec<Vec
     Ok(by_id.into_values().collect())
 }
 
-/// Judges the replicas that a client chose for a new partition.
+/// Validates the replicas that a client chose for a new partition.
 pub(super) fn check_assignment(
     image: &MetadataImage,
     id: PartitionId,
@@ -365,7 +364,7 @@ pub(super) fn check_not_draining<'a>(
     }
 }
 
-/// Whether a client chose brokers that there are, and each once.
+/// Checks that the replica list is not empty, and names only registered brokers, each once.
 pub(super) fn check_replicas(image: &MetadataImage, replicas: &[NodeId]) -> ItemResult<()> {
     let refuse = |message: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
     if replicas.is_empty() {
@@ -373,7 +372,7 @@ pub(super) fn check_replicas(image: &MetadataImage, replicas: &[NodeId]) -> Item
             "The manual partition assignment includes an empty replica list.".to_owned(),
         );
     }
-    // The broker with the least number is told, as in Kafka.
+    // The list is sorted so that the error names the lowest broker id, as in Kafka.
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
     let mut last = None;
@@ -392,7 +391,8 @@ pub(super) fn check_replicas(image: &MetadataImage, replicas: &[NodeId]) -> Item
     Ok(())
 }
 
-/// New partitions from `first` on: the ISR starts with the live replicas, and one with room leads.
+/// The records for new partitions, numbered from `first`. The ISR starts with the active replicas, and a healthy one is
+/// preferred as the leader.
 pub(super) fn new_partitions(
     image: &MetadataImage,
     (topic, leader_epoch): (TopicId, chronik_types::LeaderEpoch),
@@ -423,8 +423,8 @@ pub(super) fn new_partitions(
     })
 }
 
-/// Deletes. A name or an id that comes twice is answered once, refused, as are a name and an id
-/// of the same topic: Kafka takes them for mistakes and deletes nothing of the kind.
+/// Deletes topics. A duplicate name or id gets a single error response, and so do a name and an id of the same topic.
+/// As in Kafka, these count as mistakes, and the topic is not deleted.
 pub(super) fn delete(
     image: &MetadataImage,
     request: &DeleteTopics,
@@ -464,8 +464,8 @@ pub(super) fn delete(
     results
 }
 
-/// The topic meant, if it may be deleted. Nothing for an id whose topic is also asked for by name:
-/// the name has the answer.
+/// Resolves a reference to the topic to delete, or to an error. Returns `None` for an id whose topic is also requested
+/// by name, because the response for the name covers both.
 fn deletable<'a>(
     image: &'a MetadataImage,
     topic: &TopicRef,
@@ -495,7 +495,7 @@ fn deletable<'a>(
                 let name = TopicRef::Name(found.name.to_string());
                 match counts.get(&name) {
                     Some(1) => return None,
-                    // A name that came twice is refused for that, and the id stands alone.
+                    // If the name is a duplicate, it is rejected for that reason, and the id is handled on its own.
                     _ => Ok(found),
                 }
             }

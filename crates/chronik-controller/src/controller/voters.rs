@@ -35,7 +35,7 @@ pub(super) fn add(
     Ok(())
 }
 
-/// A node that its own settings list as a voter becomes one, unless an operator has decided otherwise.
+/// Makes a node a voter because its own settings list it as one, unless an operator has decided otherwise.
 pub(super) fn offer(image: &MetadataImage, node: NodeId, records: &mut Vec<MetadataRecord>) {
     let intent = image.node_intent(node);
     if intent.vote.is_none() && intent.takes_replicas() && image.is_active(node) {
@@ -86,7 +86,7 @@ pub(super) fn check_quorum_without(
             "{cause}; make another node a voter first with `chronik cluster add-voter {heir}`."
         ));
     }
-    // The share of running voters only grows without one that is down.
+    // Removing a voter that is down can only increase the share of running voters.
     if is_down {
         return Ok(());
     }

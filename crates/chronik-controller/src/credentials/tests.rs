@@ -80,7 +80,7 @@ fn set_expiry(now: i64, id: &str, user: &str, expiry: Option<i64>) -> Controller
     change(now, set)
 }
 
-/// Requests of a kind, with every variant of their parts.
+/// Sample requests of one kind, which cover every variant of their fields.
 pub(crate) fn requests_of(kind: RequestKind) -> Vec<ControllerRequest> {
     let mut all = vec![
         alter(&[("a", Some(Sha512), Some(5000)), ("b", None, None)]),

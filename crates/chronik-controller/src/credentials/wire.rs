@@ -1,4 +1,4 @@
-//! The records and requests about credentials as bytes.
+//! The encoding of the records and requests about credentials.
 //!
 //! ```text
 //! bytes:      length u32, content

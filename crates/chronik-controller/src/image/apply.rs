@@ -1,8 +1,7 @@
-//! The fold: one entry into the image. It never fails and never decides.
+//! Applies log entries to the image. This never fails and never makes a decision.
 //!
-//! Keeps I15: an entry that was decided on another state than the one here changes nothing but the
-//! applied index, on every node alike. A record about something that does not exist changes
-//! nothing; the controller never writes one.
+//! Keeps I15: an entry that was decided on a different state changes only the applied index, in the same way on every
+//! node. A record about something that does not exist changes nothing; the controller never writes one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,17 +15,17 @@ use crate::image::delta::{MetadataDelta, TopicDelta};
 use crate::intent::NodeIntent;
 use crate::record::{BrokerRegistered, ConfigResource, MetadataRecord, PartitionRegistration};
 
-/// What an entry did.
+/// The outcome of applying an entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ApplyOutcome {
-    /// Its records are in the image.
+    /// The entry's records are in the image.
     Applied(MetadataDelta),
-    /// It was decided on a state that another decision has replaced. Nothing changed.
+    /// The entry was decided on a state that another decision has replaced, so nothing changed.
     Conflict,
 }
 
 impl MetadataImage {
-    /// Notes an entry of the log that is not ours: Raft's own blank and membership entries.
+    /// Advances the applied index over one of Raft's own entries: a blank or a membership entry.
     pub fn skip(&mut self, index: LogIndex) {
         assert!(
             self.applied.is_none_or(|applied| applied < index),
@@ -35,7 +34,7 @@ impl MetadataImage {
         self.applied = Some(index);
     }
 
-    /// Folds the entry at `index` in.
+    /// Applies the entry at `index`.
     pub fn apply(&mut self, index: LogIndex, entry: &MetadataEntry) -> ApplyOutcome {
         self.skip(index);
         if !entry.is_barrier() && entry.decided_on != self.last_decision {
@@ -50,8 +49,8 @@ impl MetadataImage {
         ApplyOutcome::Applied(delta)
     }
 
-    /// Brokers act on the delta and look its items up in the image. The two agree whatever the records
-    /// say, so no stored entry can fail this check.
+    /// Asserts that the delta matches the image, because brokers look up the delta's items there. The two agree for any
+    /// records, so no stored entry can fail this check.
     fn check_delta(&self, delta: &MetadataDelta) {
         for (id, changed) in &delta.topics {
             let topic = self.topics.get(id);
@@ -83,7 +82,7 @@ impl MetadataImage {
         }
     }
 
-    /// Folds one record in. A controller calls it on its scratch image.
+    /// Applies one record. The controller also calls this on its scratch image.
     pub(crate) fn replay(
         &mut self,
         index: LogIndex,
@@ -155,7 +154,8 @@ impl MetadataImage {
                 id: *id,
             }),
             MetadataRecord::QuorumRecovered(recovery) => {
-                // The operator has chosen this history, also for the nodes that knew more.
+                // The marks are cleared, because the operator has chosen this history even for nodes whose logs were
+                // longer.
                 self.marks = Marks::default();
                 self.recoveries.push_back(Arc::new(recovery.clone()));
                 delta.cluster = true;
@@ -222,7 +222,7 @@ impl MetadataImage {
     }
 
     fn replay_registration(&mut self, index: LogIndex, broker: &BrokerRegistered) {
-        // What this life has said of itself already.
+        // A registration that amends the current broker epoch keeps the status that the broker has already reported.
         let before = self.brokers.get(&broker.node);
         let before = before.filter(|_| broker.amends.is_some());
         let shutting_down = before.is_some_and(|before| before.shutting_down);
@@ -347,7 +347,7 @@ impl MetadataImage {
 
     fn replay_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {
         let mut configs = self.configs.get(resource).cloned().unwrap_or_default();
-        // With a second reference, each record of an entry would copy the whole map.
+        // The map is taken out first, because with a second reference each record of an entry would copy all of it.
         self.configs.remove(resource);
         let map = Arc::make_mut(&mut configs);
         match value {

@@ -1,6 +1,6 @@
-//! What changed between two images, so that publishers do work for what changed only.
+//! The changes between two images, so that publishers process only what changed.
 //!
-//! A delta names things; their old and new state are in the images before and after.
+//! A delta has only the ids of the changed items. Their old and new states are in the two images.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,17 +9,17 @@ use chronik_types::{NodeId, PartitionId, TopicId, TopicName};
 use crate::image::MetadataImage;
 use crate::record::ConfigResource;
 
-/// The names of what changed.
+/// The ids of the items that changed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MetadataDelta {
     /// Whether the cluster was created, or a feature level, an ACL, the producer ids, a node's intent, a
     /// client quota or a planned move changed.
     pub cluster: bool,
-    /// Brokers that registered, changed or are gone.
+    /// The brokers that registered, changed or were removed.
     pub brokers: BTreeSet<NodeId>,
-    /// Topics that came, changed or went.
+    /// The topics that were created, changed or deleted.
     pub topics: BTreeMap<TopicId, TopicDelta>,
-    /// Whose configuration changed.
+    /// The resources whose configuration changed.
     pub configs: BTreeSet<ConfigResource>,
 }
 
@@ -28,11 +28,11 @@ pub struct MetadataDelta {
 pub struct TopicDelta {
     /// Its name.
     pub name: TopicName,
-    /// Whether it was not there before.
+    /// Whether the topic was created.
     pub created: bool,
-    /// Whether it is there no more.
+    /// Whether the topic was deleted.
     pub deleted: bool,
-    /// The partitions that came or changed; empty for a deleted topic.
+    /// The partitions that were created or changed; empty for a deleted topic.
     pub partitions: BTreeSet<PartitionId>,
 }
 
@@ -46,8 +46,8 @@ impl MetadataDelta {
             && self.configs.is_empty()
     }
 
-    /// Adds what `later` changed after this, for a publisher that takes several steps at once.
-    /// A topic that came and went in between is not mentioned.
+    /// Adds the changes of a later delta, for a publisher that handles several at once. A topic that was created and
+    /// deleted in between is left out.
     pub fn merge(&mut self, later: &Self) {
         self.cluster |= later.cluster;
         self.brokers.extend(&later.brokers);
@@ -66,7 +66,8 @@ impl MetadataDelta {
         }
     }
 
-    /// The difference of two images, for when there are no records to tell (a snapshot arrived).
+    /// Computes the delta by comparing two images. This is needed after a snapshot, which comes without the records of
+    /// the changes.
     #[must_use]
     pub fn between(before: &MetadataImage, after: &MetadataImage) -> Self {
         let mut delta = Self {

@@ -1,4 +1,4 @@
-//! What the image says about operations in progress.
+//! Queries of the image about operations in progress.
 
 use chronik_types::{DirectoryId, NodeId, PartitionId, TopicId};
 
@@ -7,13 +7,13 @@ use crate::intent::{Drain, NodeIntent, PlannedMove};
 use crate::record::{MetadataRecord, PartitionRegistration};
 
 impl MetadataImage {
-    /// What operators have asked of a node.
+    /// The state that operators have requested for a node.
     #[must_use]
     pub fn node_intent(&self, node: NodeId) -> NodeIntent {
         self.intents.get(&node).copied().unwrap_or_default()
     }
 
-    /// The nodes of which operators have asked something.
+    /// The nodes for which operators have requested a state other than the default.
     pub fn node_intents(&self) -> impl Iterator<Item = (NodeId, NodeIntent)> {
         self.intents.iter().map(|(node, intent)| (*node, *intent))
     }
@@ -37,7 +37,7 @@ impl MetadataImage {
             .filter(|broker| broker.is_active() && self.node_intent(broker.node).takes_replicas())
     }
 
-    /// The move of a partition that is queued or running, unless Kafka's API started it.
+    /// The queued or running move of a partition. A reassignment that Kafka's API started is not a planned move.
     #[must_use]
     pub fn planned_move(&self, topic: TopicId, partition: PartitionId) -> Option<&PlannedMove> {
         self.moves.get(&(topic, partition))
@@ -67,7 +67,7 @@ impl MetadataImage {
         planned.map_or_else(|| state.target_replicas(), |planned| &planned.target)
     }
 
-    /// Whether a draining node has a replica that no move takes away.
+    /// Whether a draining node has a replica that no planned move or reassignment removes.
     #[must_use]
     pub fn has_unplanned_drain(&self) -> bool {
         let holds_replicas = |node: &NodeId| self.replica_count(*node) > 0;

@@ -5,8 +5,8 @@ use chronik_types::{ChronikVersion, ErrorCode, NodeId, TransactionVersion};
 use super::MetadataImage;
 use crate::error::{ApiError, ItemResult};
 
-/// Something that clients can request only from a level of `chronik.version` on, because older nodes
-/// cannot read its records or messages.
+/// A feature that clients can use only from a certain level of `chronik.version`, because older nodes cannot read its
+/// records or messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Capability {
     /// Drains, maintenance mode, rebalancing and changes of voters.
@@ -27,9 +27,10 @@ pub enum Capability {
     Import,
     /// The backup, which would lack the partitions that an older node leads.
     Backup,
-    /// Tiered storage, whose evicted records an older leader would take for deleted ones.
+    /// Tiered storage, whose evicted records an older leader would mistake for deleted ones.
     Tiering,
-    /// What an import keeps of its source beside the records, which an older node would refuse or lose.
+    /// The leader epochs and transactional ids that an import keeps from its source, which an older node would reject
+    /// or lose.
     CutOver,
     /// `internal.segment.bytes`. An older controller would refuse every later change of its topic.
     SmallSegments,
@@ -87,8 +88,8 @@ impl MetadataImage {
         features.any(|f| f.name == ChronikVersion::NAME && f.max >= level as i16)
     }
 
-    /// An active node that does not support a level. Nodes that are lost keep the level from being
-    /// finalised, so the requests that deal with their loss depend on this instead.
+    /// An active node that does not support a level. Requests that deal with lost nodes check this instead of the
+    /// finalised level, because lost nodes keep the level from being finalised.
     #[must_use]
     pub fn running_node_without(&self, level: ChronikVersion) -> Option<NodeId> {
         let mut nodes = self.brokers().map(|broker| broker.node);

@@ -1,13 +1,13 @@
-//! How far start-up has come, for `/readyz`, the service manager and tests.
+//! The progress of the node's start-up, for `/readyz`, the service manager and tests.
 //!
-//! Waiting is a state here, not a line of code elsewhere: each stage has a name and a reason.
+//! Everything that start-up waits for is a stage here, so that each wait has a name and a reason.
 
 use std::fmt;
 
 use chronik_types::Instant;
 use tokio::sync::watch;
 
-/// A stage of a node's life, in order.
+/// A stage of a node's lifecycle. The variants are in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Stage {
     /// Opening the data directory.
@@ -18,7 +18,7 @@ pub enum Stage {
     Joining,
     /// Registering with the controller.
     Registering,
-    /// Waiting for the image to reach the registration.
+    /// Waiting for the metadata image to contain this node's registration.
     CatchingUp,
     /// Serving.
     Ready,
@@ -40,16 +40,16 @@ impl fmt::Display for Stage {
     }
 }
 
-/// How far a node has come with the files of `chronik.apply`.
+/// A node's progress in applying the files of `chronik.apply`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FilesStatus {
-    /// The node serves, but `/readyz` waits for them.
+    /// The node serves requests, but `/readyz` waits until the files are applied.
     Pending,
-    /// They were refused, or take too long. The node is ready without them.
+    /// The files were rejected, or applying them takes too long. The node is ready without them.
     NotApplied,
-    /// Their changes are applied, and the cluster differs from them in other ways.
+    /// The changes in the files are applied, but the cluster differs from the files in other ways.
     Drifted,
-    /// They are applied, or there are none.
+    /// The files are applied, or there are none.
     Applied,
 }
 
@@ -60,7 +60,8 @@ pub struct Health(watch::Sender<Progress>);
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     stage: Stage,
-    /// A start that has to try again goes back, and is not told anew.
+    /// The latest stage reached. A start-up that retries returns to an earlier stage, which is then not logged at INFO
+    /// again.
     furthest: Stage,
     files: FilesStatus,
     cut_off_since: Option<Instant>,
@@ -76,7 +77,8 @@ impl Health {
         }))
     }
 
-    /// Set while this node gets no metadata, so that other nodes may have replaced it without its knowledge.
+    /// Since when this node has received no metadata, or `None` if it receives it. Meanwhile other nodes may have
+    /// replaced it without its knowledge.
     pub(crate) fn cut_off_since(&self) -> Option<Instant> {
         self.0.borrow().cut_off_since
     }
@@ -95,7 +97,7 @@ impl Health {
         );
     }
 
-    /// Enters a stage. Nothing comes after stopping.
+    /// Enters a stage, unless the node is already stopping.
     pub(crate) fn enter(&self, stage: Stage) {
         let mut is_first = false;
         let entered = self.0.send_if_modified(|now| {
@@ -107,7 +109,7 @@ impl Health {
             }
             changes
         });
-        // Ready and stopping have lines of their own (`node.rs`, `chronik start`).
+        // `node.rs` and `chronik start` log their own lines for the ready and stopping stages.
         let should_log = is_first && stage < Stage::Ready;
         match entered {
             true if should_log => tracing::info!(event = "stage", "{stage}"),
@@ -124,7 +126,7 @@ impl Health {
         self.0.borrow().files
     }
 
-    /// The stage now.
+    /// The current stage.
     #[must_use]
     pub fn stage(&self) -> Stage {
         self.0.borrow().stage
@@ -133,7 +135,7 @@ impl Health {
     /// Returns once `stage` is reached.
     pub async fn reached(&self, stage: Stage) {
         let mut watch = self.0.subscribe();
-        // The sender lives as long as self.
+        // The wait cannot fail, because `self` holds the sender.
         let _ = watch.wait_for(|now| now.stage >= stage).await;
     }
 }

@@ -1,7 +1,7 @@
-//! The levels of the running process's log, as Kafka's broker loggers.
+//! The log levels of the running process, exposed as Kafka's broker loggers.
 //!
-//! The binary owns the filter and hands its levels in; a node that is not given any (in a
-//! simulation) has none. Loggers are named as the targets of log lines: crates and their modules.
+//! The binary owns the log filter and passes its levels to the node. A node in a simulation is given none. Loggers are
+//! named after the targets of log lines, which are crates and their modules.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,21 +10,21 @@ use chronik_controller::ApiError;
 use chronik_settings::loggers::{LOGGERS, ROOT_LOGGER};
 use chronik_types::{CollectBTree, ErrorCode};
 
-/// Loggers with a level of their own at most: a filter is asked for every line.
+/// The limit on loggers with their own level. It exists because the filter is evaluated for every log line.
 const LEVELS_MAX: usize = 100;
 
 /// Kafka's log levels.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogLevel {
-    /// As [`Self::Error`]: the log has nothing above it.
+    /// The same as [`Self::Error`], because the log has no higher level.
     Fatal,
     /// Failures.
     Error,
-    /// What an operator should look at.
+    /// Problems that an operator should check.
     Warn,
-    /// What happens.
+    /// Normal events.
     Info,
-    /// What it was that happened.
+    /// The details of events.
     Debug,
     /// Every step.
     Trace,
@@ -40,7 +40,7 @@ impl LogLevel {
         Self::Warn,
     ];
 
-    /// Kafka's name.
+    /// The level's name in Kafka.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -53,7 +53,7 @@ impl LogLevel {
         }
     }
 
-    /// The level of Kafka's name, in whatever case.
+    /// Parses Kafka's name of a level, ignoring case.
     #[must_use]
     pub fn by_name(name: &str) -> Option<Self> {
         let mut all = Self::ALL.into_iter();
@@ -69,10 +69,10 @@ impl fmt::Display for LogLevel {
 
 /// The levels of a process's log. Changes take effect at once and last until the process ends.
 pub trait LogLevels: Send + Sync {
-    /// Every logger with a level, [`ROOT_LOGGER`] among them, by name.
+    /// The name and level of every logger that has a level, including [`ROOT_LOGGER`].
     fn levels(&self) -> Vec<(String, LogLevel)>;
 
-    /// Sets loggers' levels, or with `None` takes them back to what they were at start.
+    /// Sets the levels of loggers. `None` resets a logger to its level at start-up.
     fn change(&self, changes: &[(String, Option<LogLevel>)]);
 }
 
@@ -87,7 +87,7 @@ impl LogLevels for NoLogLevels {
     fn change(&self, _: &[(String, Option<LogLevel>)]) {}
 }
 
-/// A change of one logger.
+/// A logger's name and its new level; `None` resets the level.
 pub(crate) type LevelChange = (String, Option<LogLevel>);
 
 /// Whether a logger of this name can have a level.
@@ -104,7 +104,7 @@ fn exists(known: &BTreeSet<String>, name: &str) -> bool {
         })
 }
 
-/// What loggers are to be set to, judged as one in Kafka's words.
+/// Validates the requested levels. One invalid entry rejects all of them, with Kafka's error message.
 pub(crate) fn validate_levels(
     levels: &dyn LogLevels,
     wanted: Vec<(String, Option<String>)>,
@@ -121,7 +121,7 @@ pub(crate) fn validate_levels(
         if level.is_some() {
             after.insert(name.clone());
         }
-        // Those that have a level already can be changed however many there are.
+        // A logger that already has a level can be changed even if the limit is exceeded.
         if after.len() > LEVELS_MAX.max(known.len()) {
             return Err(refused(format!(
                 "Cannot set a level for more than {LEVELS_MAX} loggers"
@@ -169,7 +169,7 @@ fn validate_level(
 mod tests {
     use super::*;
 
-    /// A log of so many loggers with levels besides the root.
+    /// A log in which this many loggers have a level, besides the root logger.
     struct Many(usize);
 
     impl LogLevels for Many {

@@ -6,10 +6,10 @@ use chronik_log::{IntegrityStats, LogStats, SYNC_MICROS_BOUNDS};
 use chronik_metrics::{Scrape, Value};
 use prometheus_client::metrics::MetricType;
 
-/// The most uncleanable partitions that get a series of their own.
+/// The limit on uncleanable partitions that get a series of their own.
 const UNCLEANABLE_MAX: usize = 100;
 
-/// Adds everything that `logs` has to `scrape`.
+/// Adds all metrics of `logs` to `scrape`.
 pub(crate) fn add(scrape: &mut Scrape, logs: &LogStats) {
     add_totals(scrape, logs);
     let help = "Bursts for which the writeback of segments was deferred.";

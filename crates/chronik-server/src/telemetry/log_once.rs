@@ -1,14 +1,14 @@
-//! Why somebody or something was refused lately. Who is refused comes again at once, for as long as it
-//! lasts, and the log tells it once.
+//! Remembers the reasons of recent rejections, so that each is logged once. A rejected peer or client retries at once,
+//! for as long as the cause lasts.
 
 use std::collections::BTreeMap;
 
 use chronik_io::sync::Mutex;
 
-/// How many are remembered; then all are news again.
+/// The limit on remembered keys. When it is exceeded, all are forgotten and will be logged again.
 const REFUSED_MAX: usize = 64;
 
-/// By who or what was refused, the reason.
+/// The last rejection reason for each key.
 #[derive(Debug)]
 pub(crate) struct LogOnce<K>(Mutex<BTreeMap<K, String>>);
 
@@ -19,7 +19,7 @@ impl<K> Default for LogOnce<K> {
 }
 
 impl<K: Ord> LogOnce<K> {
-    /// Whether it was not refused before, or for another reason.
+    /// Records a rejection, and returns whether it is the key's first or has a different reason than the last.
     pub(crate) fn should_log(&self, refused: K, why: String) -> bool {
         let mut last = self.0.lock();
         if last.len() == REFUSED_MAX && !last.contains_key(&refused) {

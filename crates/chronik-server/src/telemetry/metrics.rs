@@ -56,7 +56,7 @@ pub(crate) struct Metrics {
 }
 
 fn latency_histogram() -> Histogram {
-    // 100 µs to 26 s.
+    // The buckets range from 100 µs to 26 s.
     Histogram::new(exponential_buckets(0.0001, 2.0, 19))
 }
 
@@ -154,7 +154,7 @@ impl Metrics {
             .observe(elapsed.as_secs_f64());
     }
 
-    /// A check of partitions with their transaction's coordinator has ended with this code.
+    /// Records the duration and the result of verifying partitions with their transaction coordinator.
     pub(crate) fn verification(&self, code: ErrorCode, elapsed: Duration) {
         let labels = ByError { error: code.name() };
         let histogram = self.verifications.get_or_create(&labels);
@@ -239,7 +239,8 @@ impl Metrics {
         })
     }
 
-    /// The same counters for the history. The records are counted by topic, and are 0 here.
+    /// The counters of [`Self::traffic`], for the history. `produced_records` is 0 here, because records are counted by
+    /// topic.
     pub(crate) fn traffic_counters(&self) -> TrafficCounters {
         let buckets = self.produce_latency().into_iter();
         TrafficCounters {
@@ -251,7 +252,7 @@ impl Metrics {
     }
 
     fn produce_latency(&self) -> Vec<(f64, u64)> {
-        // A histogram gives its buckets only to an encoder.
+        // A histogram exposes its buckets only to an encoder, so they are parsed from the encoded text.
         let (mut registry, mut text) = (Registry::default(), String::new());
         let api = ApiKey::Produce.name();
         if let Some(histogram) = self.latency.get(&ByApi { api }) {
@@ -260,7 +261,7 @@ impl Metrics {
         encode_registry(&mut text, &registry).expect("writing to a string does not fail");
         let buckets = text.lines().filter_map(|line| {
             let (bound, count) = line.split_once("le=\"")?.1.split_once("\"} ")?;
-            // The last bound is infinite, which JSON has as null.
+            // The last bound is infinite, and becomes null in JSON.
             Some((bound.parse::<f64>().ok()?, count.parse::<u64>().ok()?))
         });
         buckets.collect()
@@ -274,23 +275,23 @@ impl Metrics {
     }
 }
 
-/// How partitions are, as Kafka's brokers and its controller count them.
+/// Partitions by state, as Kafka's brokers and controller count them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct PartitionCounts {
-    /// Those that the node leads; the next three are among them.
+    /// The partitions that the node leads. The next three counts are subsets of these.
     pub(crate) led: u64,
-    /// With fewer replicas in sync than there are without those that are being added.
+    /// The partitions whose ISR is smaller than their replica list, not counting replicas that are being added.
     pub(crate) under_replicated: u64,
-    /// With fewer than an acks=all write needs.
+    /// The partitions whose ISR is too small for an acks=all write.
     pub(crate) under_min_isr: u64,
-    /// With a reassignment in progress.
+    /// The partitions with a reassignment in progress.
     pub(crate) reassigning: u64,
-    /// Those of the cluster that nobody leads.
+    /// The partitions in the whole cluster that have no leader.
     pub(crate) offline: u64,
 }
 
 impl PartitionCounts {
-    /// Looks at every partition of the cluster.
+    /// Computes the counts for `node` by visiting every partition of the cluster.
     pub(crate) fn of(image: &MetadataImage, node: NodeId) -> Self {
         let mut counts = Self::default();
         for topic in image.topics() {

@@ -1,7 +1,7 @@
 //! Counts ISR changes and leader elections, from the difference between two metadata images.
 //!
-//! The partition's leader after a change counts it, so the sum over all nodes is the cluster's count.
-//! Absent: changes that cancel out between two images that a slow node sees.
+//! Each change is counted by the node that leads the partition afterwards, so the sum over all nodes is the cluster's
+//! count. Absent: changes that cancel each other out between two consecutive images of a slow node.
 
 use chronik_controller::{MetadataDelta, MetadataImage, PartitionRegistration};
 use chronik_io::sync::Mutex;
@@ -85,7 +85,7 @@ impl PartitionChanges {
 
 impl Counts {
     fn add(&mut self, before: &PartitionRegistration, after: &PartitionRegistration) {
-        // A replica that a reassignment removes has not fallen behind.
+        // Only the current replicas are checked, because a removal by a reassignment does not count as an ISR shrink.
         for node in &after.replicas {
             let (was_in_sync, is_in_sync) = (before.isr.contains(node), after.isr.contains(node));
             let is_elected = after.leader == Some(*node) && before.leader.is_none();

@@ -6,7 +6,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-/// The OpenMetrics text of the values that the system tells, without the closing `# EOF`.
+/// The OpenMetrics text of the values that the operating system reports, without the closing `# EOF`.
 pub(crate) fn render(usage: &ProcessUsage, open_files_max: usize) -> String {
     let mut registry = Registry::with_prefix("process");
     if let Some(cpu) = usage.cpu {

@@ -1,5 +1,4 @@
-//! Finds the waits of requests that have lasted too long, for the log, `/readyz`, `/metrics` and
-//! `chronik cluster status`.
+//! Detects requests that have waited too long, for the log, `/readyz`, `/metrics` and `chronik cluster status`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +10,7 @@ use chronik_types::Instant;
 
 /// A wait that lasts this long is a stall.
 const STALL_AFTER: Duration = Duration::from_secs(4);
-/// How often the waits are looked at for the log.
+/// How often the logging task checks for stalls.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest current wait for one cause.
@@ -22,7 +21,7 @@ pub(crate) struct Stall {
 }
 
 impl Stall {
-    /// The stalls of a node now.
+    /// The node's current stalls.
     pub(crate) fn all(env: &Env) -> Vec<Self> {
         let now = env.clock.now();
         let waits = WaitCause::ALL.into_iter().filter_map(|cause| {
@@ -32,8 +31,8 @@ impl Stall {
         waits.filter(|wait| wait.waited >= STALL_AFTER).collect()
     }
 
-    /// Whether the node is not ready. Clients can cause the waits for memory and connections, and
-    /// must not be able to take a node out of its load balancer.
+    /// Whether this is a storage stall, which makes the node not ready. Waits for memory and connections do not count:
+    /// clients can cause them, and must not be able to take a node out of its load balancer.
     pub(crate) const fn is_storage(self) -> bool {
         !matches!(
             self.cause,
@@ -52,7 +51,7 @@ impl fmt::Display for Stall {
     }
 }
 
-/// For `/metrics`.
+/// Adds the duration of the longest stall to `/metrics`.
 pub(crate) fn add_metrics(scrape: &mut Scrape, env: &Env) {
     let longest = Stall::all(env).into_iter().map(|stall| stall.waited).max();
     let help = "How long the oldest stalled request has waited; 0 below four seconds.";
@@ -75,7 +74,8 @@ pub(crate) async fn log(env: Env) {
             lasts
         });
         for stall in stalls {
-            // Only at the second look: after a pause of the process every wait looks long.
+            // A stall is logged only when a second check sees it, because every wait seems long right after a pause of
+            // the process.
             let (since, is_logged) = seen.entry(stall.cause).or_insert((now, false));
             if *since < now && !std::mem::replace(is_logged, true) {
                 tracing::warn!(event = "stalled", cause = %stall.cause, "{stall}");

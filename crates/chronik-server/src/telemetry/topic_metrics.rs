@@ -1,8 +1,8 @@
-//! What is written to topics and read of them through this node.
+//! The produce and fetch traffic of each topic on this node.
 //!
-//! A topic's counts stay as long as there is the topic, whoever leads its partitions and also if a
-//! damaged log is copied anew: they only grow. A partition has them at hand, so that requests look up
-//! nothing. Absent: what nodes copy from each other, which is nobody's traffic.
+//! A topic's counters only grow. They last as long as the topic, even if its leaders change or a damaged log is
+//! replicated again. Each partition holds a reference to them, so that requests need no lookup. Absent: replication
+//! between nodes, which is not client traffic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use chronik_types::{Instant, TopicId, TopicName};
 use prometheus_client::metrics::MetricType;
 use serde_json::{Value, json};
 
-/// The most topics with series of their own: 10,000 series, as for consumer lag.
+/// The limit on topics with series of their own. It allows 10,000 series, like the limit for consumer lag.
 const TOPICS_MAX: usize = 2_500;
 
 /// Each topic's series, in the order of [`TopicTraffic::values`].
@@ -47,14 +47,14 @@ const SERIES: [(MetricType, &str, &str); 5] = [
     ),
 ];
 
-/// The topics of which this node has had partitions and that are not deleted.
+/// The counters of each existing topic of which this node has hosted a partition.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic(Mutex<Topics>);
 
 type Topics = BTreeMap<TopicId, (TopicName, Arc<TopicTraffic>)>;
 
 impl Traffic {
-    /// The counts of a topic, from zero if it is new here.
+    /// Returns a topic's counters, which start at zero if the topic is new to this node.
     pub(crate) fn of(&self, id: TopicId, name: &TopicName) -> Arc<TopicTraffic> {
         let mut topics = self.lock();
         let (_, traffic) = topics
@@ -71,7 +71,7 @@ impl Traffic {
         self.lock().values().map(records).sum()
     }
 
-    /// The counts of the topics that have had traffic and that `is_wanted`, for the console.
+    /// The counters for the console, of the topics that have had traffic and for which `is_wanted` returns true.
     pub(crate) fn report(&self, now: Instant, is_wanted: impl Fn(&TopicName) -> bool) -> Value {
         let topics: Vec<_> = self.lock().values().cloned().collect();
         let items = topics.iter().filter_map(|(name, traffic)| {
@@ -90,13 +90,13 @@ impl Traffic {
         items.collect()
     }
 
-    /// The topic was deleted.
+    /// Drops the counters of a deleted topic.
     pub(crate) fn forget(&self, topic: TopicId) {
         self.lock().remove(&topic);
     }
 
-    /// Adds each topic's series, with the `sizes` of its logs and in the store, in bytes. Of too many topics the first
-    /// by name are kept, so that a series does not come and go.
+    /// Adds each topic's series. `sizes` has its bytes in the local logs and in the store. If there are too many
+    /// topics, the first ones by name are kept, so that a series does not come and go.
     pub(crate) fn add_metrics(&self, scrape: &mut Scrape, sizes: &BTreeMap<TopicId, [u64; 2]>) {
         let mut topics: Vec<_> = self
             .lock()
@@ -124,7 +124,7 @@ impl Traffic {
     }
 }
 
-/// What was written to one topic and read of it here, since the process started.
+/// The produce and fetch counters of one topic on this node, since the process started.
 #[derive(Debug, Default)]
 pub(crate) struct TopicTraffic {
     produced_records: AtomicU64,
@@ -135,7 +135,7 @@ pub(crate) struct TopicTraffic {
 }
 
 impl TopicTraffic {
-    /// A batch was appended, or was there already: Kafka counts it each time, too.
+    /// Counts an appended batch. A duplicate batch is counted again, as in Kafka.
     pub(crate) fn produced(&self, batch: &Appended) {
         let records = batch.last_offset.next().get() - batch.base_offset.get();
         self.produced_records
@@ -144,12 +144,12 @@ impl TopicTraffic {
             .fetch_add(batch.bytes as u64, Ordering::Relaxed);
     }
 
-    /// A batch of another cluster was appended.
+    /// Records the time at which a batch from another cluster was appended.
     pub(crate) fn imported(&self, now: Instant) {
         *self.imported_at.lock() = Some(now);
     }
 
-    /// So much is sent to a consumer.
+    /// Counts bytes that are sent to a consumer.
     pub(crate) fn fetched(&self, bytes: usize) {
         self.fetched_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed);
@@ -176,7 +176,7 @@ mod tests {
 
     fn topic(n: u16) -> (TopicId, TopicName) {
         let mut id = [0; 16];
-        // Their order is not that of the names.
+        // The bits are reversed so that the ids sort differently from the names.
         id[..2].copy_from_slice(&n.reverse_bits().to_be_bytes());
         let name = TopicName::new(&format!("t{n:05}")).unwrap();
         (TopicId::new(Uuid::from_bytes(id)), name)

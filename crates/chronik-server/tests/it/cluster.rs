@@ -1,4 +1,4 @@
-//! Three nodes: one metadata log, and partitions that are copied.
+//! Tests of a three-node cluster, with one metadata log and replicated partitions.
 
 mod refused;
 
@@ -25,7 +25,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Three nodes that serve.
+    /// Starts three nodes and waits until they are ready.
     async fn formed() -> (Self, [Node; 3]) {
         let cluster = Self::new();
         let nodes = [
@@ -92,7 +92,7 @@ impl Cluster {
     }
 }
 
-/// The real world, in which no node may end itself.
+/// An environment with the real disk and clocks, which panics if a node tries to exit the process.
 fn env() -> Env {
     Env {
         disk: std::sync::Arc::new(chronik_io::fs::RealDisk::new()),
@@ -128,7 +128,7 @@ async fn client(node: &Node) -> Client {
     Client::connect(&[address]).await.unwrap()
 }
 
-/// Brokers and topics as one node tells them.
+/// The broker ids and topic names in one node's metadata.
 async fn told(node: &Node) -> (Vec<i32>, Vec<String>) {
     let client = client(node).await;
     let topics = client.all_topics().await.unwrap().into_keys().collect();
@@ -139,13 +139,13 @@ async fn told(node: &Node) -> (Vec<i32>, Vec<String>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn s01_three_nodes_form_a_cluster_in_any_order_and_find_each_other_again() {
     let cluster = Cluster::new();
-    // The last to come is the one that forms it.
+    // The node that forms the cluster starts last.
     let three = cluster.start(3).await;
     let two = cluster.start(2).await;
     let one = cluster.start(1).await;
     ready(&[&one, &two, &three]).await;
 
-    // S2, S3: each node tells of all, whoever decided it.
+    // S2, S3: every node reports all brokers and topics, whichever node received the request.
     for (number, node) in [&one, &two, &three].into_iter().enumerate() {
         let name = format!("through-{number}");
         let topic = new_topic(&name, 3, 1);
@@ -167,7 +167,7 @@ async fn s01_three_nodes_form_a_cluster_in_any_order_and_find_each_other_again()
     for node in [one, two, three] {
         node.shutdown().await;
     }
-    // Two are a quorum.
+    // Two of the three nodes are a quorum.
     let (two, three) = (cluster.start(2).await, cluster.start(3).await);
     ready(&[&two, &three]).await;
     assert_eq!(told(&two).await.1, all.1);
@@ -179,7 +179,7 @@ async fn s01_three_nodes_form_a_cluster_in_any_order_and_find_each_other_again()
     }
 }
 
-/// Waits until all three nodes vote on the metadata, each with its directory.
+/// Waits until all three nodes are voters of the metadata quorum, each with a directory id.
 async fn three_vote(node: &Node) {
     let asked = client(node).await;
     let all_vote = async {
@@ -209,7 +209,7 @@ async fn two_of_three_form_a_cluster_if_they_may_and_the_third_votes_when_it_com
             config.form_with_majority = true;
         })
     };
-    // The one that would begin if all were there is not.
+    // Node 1, which would form the cluster if all were running, is absent.
     let (two, three) = (with_majority(2).await, with_majority(3).await);
     ready(&[&two, &three]).await;
     let on_two = |name: &str| NewTopic {
@@ -228,9 +228,9 @@ async fn two_of_three_form_a_cluster_if_they_may_and_the_third_votes_when_it_com
     ready(&[&one]).await;
     three_vote(&three).await;
 
-    // Without the vote of the first there is no majority now.
+    // After this shutdown, a majority needs the vote of node 1.
     two.shutdown().await;
-    // The answer may be lost with the leader, and the next request is refused then.
+    // The response may be lost when the leader stops, and a retry then fails because the topic exists.
     let made = async {
         while admin.create_topic(&on_two("after")).await.is_err()
             && admin.topic("after", IfMissing::Fail).await.is_err()
@@ -254,8 +254,8 @@ async fn two_of_three_form_a_cluster_if_they_may_and_the_third_votes_when_it_com
 async fn two_of_three_wait_for_the_third_unless_they_may_begin() {
     let cluster = Cluster::new();
     let (one, two) = (cluster.start(1).await, cluster.start(2).await);
-    // A node keeps clients waiting for its cluster before it sends them away: all of these for longer
-    // than a majority that may begin waits for the others.
+    // A node without a cluster makes a client wait before it disconnects it. These three waits together last longer
+    // than a majority with `form_with_majority` waits for the other voters.
     for node in [&one, &two, &one] {
         let address = node.kafka_addresses()[0].to_string();
         let connected = Client::connect(&[address]).await;
@@ -290,7 +290,7 @@ async fn a_list_without_a_node_keeps_only_an_empty_directory_from_starting() {
     let two = joins.await;
     ready(&[&two]).await;
     two.shutdown().await;
-    // Now its directory says where it belongs.
+    // The node no longer needs `--join`, because its data directory now identifies the cluster.
     let two = cluster.start_with(2, |config| config.voters = shared());
     let two = two.await;
     ready(&[&two]).await;
@@ -321,7 +321,7 @@ async fn in_sync(node: &Node, name: &str, replicas: usize) {
     in_time("all replicas are in sync", synced).await;
 }
 
-/// Writes values, each once, to all partitions in turn.
+/// Writes each value once, round-robin over the partitions.
 async fn write(producer: &Producer, topic: &str, values: std::ops::Range<i32>) {
     let mut deliveries = Vec::new();
     for value in values {
@@ -339,7 +339,7 @@ async fn write(producer: &Producer, topic: &str, values: std::ops::Range<i32>) {
     }
 }
 
-/// All values there are, in the order of each partition.
+/// Reads all values of a topic, in order within each partition.
 async fn read(client: Client, topic: &str) -> Vec<i32> {
     let range = |partition| PartitionRange {
         topic: topic.to_owned(),
@@ -388,7 +388,7 @@ async fn s02_s08_brokers_register_copy_partitions_and_take_over_from_one_that_st
     let low = in_time("records are deleted on all replicas", deleted).await;
     assert_eq!(low.unwrap(), Offset::new(100));
 
-    // Its leader stops while it is written to.
+    // The leader of partition 0 stops while the producer is writing.
     let led = topic(&nodes[0], "copied").await.partitions[&PartitionId::new(0)].leader;
     let at = usize::try_from(led.unwrap().get()).unwrap() - 1;
     let stopped = nodes.remove(at);
@@ -401,7 +401,7 @@ async fn s02_s08_brokers_register_copy_partitions_and_take_over_from_one_that_st
     let kept = (0..6_000).filter(|value| value % PARTITIONS != 1 || *value >= 300);
     assert!(values.into_iter().eq(kept), "all of it, and once");
 
-    // It comes back and catches up.
+    // The stopped node restarts and catches up.
     nodes.push(cluster.start(at + 1).await);
     in_sync(&nodes[0], "copied", 3).await;
     for node in nodes {
@@ -431,7 +431,7 @@ async fn a_controller_that_stops_is_replaced_before_it_is_gone() {
     let stopped = nodes.remove(at);
     let (seen, member) = (stopped.inspector(), stopped.inspector().member());
     stopped.shutdown().await;
-    // One that hands nothing over ends as the leader, and the others have to miss it.
+    // Without a handover, the stopped node would still be the leader, and the others would have to wait for a timeout.
     assert_ne!(seen.leadership().leader, member);
     for node in nodes {
         node.shutdown().await;
@@ -495,7 +495,7 @@ async fn a_node_with_an_empty_disk_takes_its_place_and_its_vote_again() {
     ready(&[&three]).await;
     in_sync(&one, "kept", 3).await;
 
-    // Without its vote there is no majority now.
+    // After this shutdown, a majority needs the vote of node 3.
     two.shutdown().await;
     let topic = new_topic("made", PARTITIONS, 3);
     let made = async {
@@ -571,7 +571,7 @@ async fn a_node_joins_a_lone_one_and_copies_from_it() {
     let producer = Producer::new(client(&two).await, ProducerOptions::default()).await;
     write(&producer.unwrap(), "shared", 0..300).await;
     in_sync(&one, "shared", 2).await;
-    // What coordinators keep gets its second replica by itself.
+    // The coordinators' topic gets its second replica automatically.
     in_sync(&one, "__consumer_offsets", 2).await;
     two.shutdown().await;
     in_sync(&one, "shared", 1).await;
@@ -602,7 +602,7 @@ async fn s09_s11_offsets_of_groups_are_the_same_through_every_node_and_outlive_t
         let set = through.set_group_offsets(group, &offsets);
         in_time("a commit", set).await.unwrap();
     }
-    // Whoever coordinates a third of them stops.
+    // Stops a node, which coordinates about a third of the groups.
     nodes.remove(1).shutdown().await;
     for node in &nodes {
         let through = client(node).await;
@@ -616,8 +616,8 @@ async fn s09_s11_offsets_of_groups_are_the_same_through_every_node_and_outlive_t
     }
 }
 
-/// One partition of `racked` from its start, as a consumer in rack `near` asks for it: the replica to
-/// go to instead, and the bytes of its records.
+/// Fetches partition 0 of `racked` from its start, as a consumer in rack `near`. Returns the preferred read replica and
+/// the size of the records in bytes.
 async fn read_near(node: &Node) -> (i32, usize) {
     let address = node.kafka_addresses()[0].to_string();
     let connection = Connection::connect(&address).await.unwrap();
@@ -678,7 +678,7 @@ async fn a_consumer_reads_from_the_replica_in_its_rack() {
     if leader != 3 {
         assert_eq!(read_near(&nodes[leader - 1]).await, (3, 0));
     }
-    // It learns a moment later that the record is committed.
+    // A follower learns a moment after the leader that the record is committed.
     let read = async { while read_near(&nodes[2]).await.1 == 0 {} };
     in_time("the near replica serves", read).await;
     for node in nodes {
@@ -686,7 +686,7 @@ async fn a_consumer_reads_from_the_replica_in_its_rack() {
     }
 }
 
-/// Waits until a node knows everything below `end` to be committed, in each partition that it holds.
+/// Waits until the high watermark is `end` in each partition that the node hosts.
 async fn knows_committed(node: &Node, topic: &str, end: i64) {
     let partitions = (0..PARTITIONS).map(|partition| m::fetch_request::FetchPartition {
         partition,
@@ -737,12 +737,13 @@ async fn a_leader_that_comes_back_alone_shows_what_it_had_shown() {
     in_sync(one, "shown", 2).await;
     let producer = Producer::new(client(one).await, ProducerOptions::default()).await;
     in_time("writing", write(&producer.unwrap(), "shown", 0..300)).await;
-    // Followers hear of a commit after its producer, and one that leads alone cannot find out.
+    // Followers learn the high watermark after the producer's acknowledgement, and a new leader that is alone in the
+    // ISR cannot advance it.
     for node in nodes.iter().flatten() {
         in_time("all have shown it", knows_committed(node, "shown", 100)).await;
     }
 
-    // Whatever the third held is on one other node, and each of those begins anew.
+    // Each partition of node 3 is left with one running replica, and the nodes of those replicas then restart in turn.
     nodes[2].take().unwrap().shutdown().await;
     for id in [1, 2] {
         nodes[id - 1].take().unwrap().shutdown().await;

@@ -1,7 +1,7 @@
-//! What the nodes of this process log, for tests of what an operator is told.
+//! Captures the log of the nodes in this process, for tests of the messages that an operator sees.
 //!
-//! All tests write to it. What one looks for is therefore told nowhere else: it names a port, or something
-//! made up.
+//! All tests share this log. A test must therefore search for a text that no other test logs, such as one with a port
+//! or a made-up name.
 
 use std::io;
 use std::sync::{LazyLock, Once};
@@ -11,10 +11,10 @@ use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, fmt};
 
-/// Everything since the first node was started.
+/// Everything logged since the first node was started.
 static LINES: LazyLock<watch::Sender<String>> = LazyLock::new(|| watch::Sender::new(String::new()));
 
-/// Keeps what is logged from now on, and shows what `CHRONIK_TEST_LOG` asks for.
+/// Starts capturing the log, and prints the lines that the filter in `CHRONIK_TEST_LOG` selects.
 pub(crate) fn keep() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -28,10 +28,10 @@ pub(crate) fn keep() {
     });
 }
 
-/// Waits until a node has logged this, in one line.
+/// Waits until a node has logged a line that contains `text`.
 pub(crate) async fn says(text: &str) {
     let mut lines = LINES.subscribe();
-    // Its sender is never dropped.
+    // The wait cannot fail, because the sender is never dropped.
     let _ = lines.wait_for(|lines| lines.contains(text)).await;
 }
 

@@ -1,4 +1,4 @@
-//! Whole nodes in this process, on real sockets and a real disk.
+//! Integration tests that run whole nodes in this process, on real sockets and a real disk.
 
 mod cluster;
 mod log;

@@ -8,7 +8,8 @@ use chronik_types::Groups;
 use super::{Entry, of_address};
 use crate::acl::{Acl, Permission};
 
-/// Both lists are sorted, and each step skips ahead in both. So the shorter one bounds the number of searches.
+/// The ACLs in `entries` that apply to a client's groups and address. Both lists are sorted and each step skips ahead
+/// in both, so the shorter one bounds the number of searches.
 pub(super) fn matching<'a, 'g>(
     mut entries: &'a [Arc<Entry>],
     groups: &'g Groups,

@@ -1,4 +1,4 @@
-//! Creating and deleting ACLs: their level, their limits and their stored form.
+//! Tests of creating and deleting ACLs: the feature level, the limits and the stored format.
 
 use std::sync::Arc;
 
@@ -89,7 +89,7 @@ fn the_limits_refuse_new_acls_and_a_deletion_of_too_many_deletes_none() {
     assert_eq!(world.image.acls().len(), Acls::COUNT_MAX - 1);
 }
 
-/// These bytes must stay readable.
+/// The stored samples must stay readable in later releases.
 #[test]
 fn stored_samples_of_acls_are_read() {
     let mut world = World::at_level(ChronikVersion::Security);

@@ -1,4 +1,4 @@
-//! Brokers that register, come back, are refused and leave.
+//! Tests of broker registration, restart, rejection and shutdown.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn a_single_node_that_returns_gets_its_leaderships_back_in_a_new_epoch() {
     out += &world.partitions("a");
     world.status(1, WantedStatus::Unfenced);
     out += &world.partitions("a");
-    // Even if its journal could not be read: nobody else has the partition.
+    // The broker leads again even if its journal was unreadable, because it has the only replica.
     world.register(1, DirectoryState::Lost);
     world.status(1, WantedStatus::Unfenced);
     out += &world.partitions("a");
@@ -75,7 +75,7 @@ fn a_broker_epoch_is_the_index_of_its_registration() {
         ControllerResponse::RegisterBroker(Ok(BrokerEpoch::new(index)))
     );
     assert_eq!(world.broker_epoch(1), BrokerEpoch::new(index));
-    // The same process again: the same life, and nothing to write.
+    // The same process registers again. It keeps its broker epoch, and nothing is written.
     world.lives -= 1;
     assert_eq!(world.register(1, DirectoryState::Clean), response);
     assert_eq!(world.log.len() as u64 - 1, index);

@@ -32,7 +32,7 @@ impl World {
         self.submit_alone(ControllerRequest::UpdateBrokerStatus(request));
     }
 
-    /// The outcome of the pending election if the logs of the nodes 1 to 3 end at these offsets.
+    /// The outcome of the pending election if the logs of nodes 1 to 3 end at these offsets.
     fn choose_by(&self, ends: [i64; 3]) -> Vec<ChosenLeader> {
         let epoch = chronik_types::LeaderEpoch::new(0);
         let tails = ends.map(Offset::new).map(|offset| LogTail {
@@ -54,7 +54,7 @@ impl World {
     }
 }
 
-/// The nodes 1 to 3 of one partition have been fenced in this order, so 2 and 3 are eligible.
+/// One partition whose replicas 1 to 3 were fenced in this order, so that 2 and 3 are in the ELR.
 fn all_fenced() -> World {
     let mut world = World::of_nodes(3);
     world.manual("a", &[1, 2, 3]);

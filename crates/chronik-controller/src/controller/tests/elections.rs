@@ -1,4 +1,4 @@
-//! Elections on request, the balance of leaders, and replicas for internal topics.
+//! Tests of requested elections, the leader rebalance, and added replicas of internal topics.
 
 use super::*;
 use crate::request::{ElectLeaders, ElectionType, WantedReplicas};
@@ -54,7 +54,7 @@ impl World {
         }
     }
 
-    /// Leaders take every live replica into the ISR.
+    /// Every leader proposes all active replicas that may join its ISR.
     fn catch_up(&mut self) {
         let topics: Vec<_> = self.image.topics().cloned().collect();
         for topic in topics {
@@ -183,12 +183,12 @@ fn every_leadership_goes_back_to_who_is_in_sync_again() {
     }]);
     world.status(1, WantedStatus::Fenced);
     world.status(1, WantedStatus::Unfenced);
-    // It is not in sync yet.
+    // Broker 1 is not in sync yet, so no leadership moves.
     assert_eq!(world.balance(), BalancedLeaders::default());
     world.catch_up();
     let others: Vec<i32> = (1..10).collect();
     world.elect(ElectionType::Preferred, Some(vec![("a", &others)]));
-    // Also the only one of ten.
+    // The rebalance moves a leadership even if it is the only misplaced one of the broker's ten.
     let moved = BalancedLeaders {
         moved: 1,
         are_more: false,
@@ -298,7 +298,7 @@ fn a_leader_with_a_damaged_log_leads_again_only_once_it_is_in_sync_again() {
         topics: [(world.topic_id("a"), vec![item])].into(),
     };
     world.submit(ControllerRequest::AlterPartition(request));
-    // Nobody elects it from the ELR either.
+    // The damaged replica is not in the ELR either, so it cannot be elected.
     let mut out = world.partitions("a");
     assert_eq!(world.balance(), BalancedLeaders::default());
     world.catch_up();
@@ -343,11 +343,11 @@ fn internal_topics_of_a_lone_node_grow_with_the_cluster() {
     }
     let mut out = format!("{} added\n", world.raise(3));
     out += &world.partitions("__consumer_offsets");
-    // It has not caught up.
+    // No further replica is added until the first one has caught up.
     assert_eq!(world.raise(3), 0);
     let offsets = world.image.topic("__consumer_offsets").expect("exists");
     let raised = offsets.partition(PartitionId::new(0)).expect("exists");
-    // Writes go on meanwhile.
+    // The new replica does not raise min ISR yet, so writes continue.
     assert_eq!(world.image.min_isr(&offsets.name, raised), 1);
     let mut rounds = 0;
     loop {
@@ -411,7 +411,7 @@ fn who_led_last_leads_again_when_everybody_lost_a_little_and_not_with_a_new_disk
             )],
             ..topic("a", -1, -1)
         }]);
-        // All at once, as in a power cut: nobody was fenced before.
+        // All brokers restart at once, as after a power cut, so none was fenced beforehand.
         for id in [2, 3] {
             world.register(id, DirectoryState::Intact);
         }
@@ -431,8 +431,8 @@ fn who_led_last_leads_again_when_everybody_lost_a_little_and_not_with_a_new_disk
     );
 }
 
-/// Brokers 1, 2 and 3 stop cleanly in this order, and 1 and 3 come back. The directory of 3 is the one
-/// it had, or a copy from an earlier life.
+/// Brokers 1, 2 and 3 stop cleanly in this order, and 1 and 3 restart. With `is_copy`, the directory of 3 is an
+/// outdated copy from an earlier broker epoch.
 fn restart_without_the_second(class: &str, is_copy: bool) -> String {
     let mut world = World::with_brokers(&[1, 2, 3]);
     world.create(vec![CreatableTopic {
@@ -444,7 +444,7 @@ fn restart_without_the_second(class: &str, is_copy: bool) -> String {
         world.status(id, WantedStatus::ShuttingDown);
         world.status(id, WantedStatus::Fenced);
     }
-    // Nobody is left to be told of the end of 3.
+    // The shutdown of broker 3 is not recorded, because no controller is left by then.
     let mut out = world.partitions("a");
     world.register(1, DirectoryState::Clean);
     world.status(1, WantedStatus::Unfenced);
@@ -466,7 +466,7 @@ fn who_stopped_last_leads_on_if_that_was_his_last_life() {
             0: leader 3 isr [3] elr [2] of [1,2,3] epochs 4/4
         "#]],
         );
-        // What the copy lacks is with 2, perhaps.
+        // Broker 2 may have records that the outdated copy lacks, so broker 3 is not elected.
         check(
             &restart_without_the_second(class, true),
             expect![[r#"
@@ -508,7 +508,7 @@ fn another_directory_is_not_taken_for_the_one_that_kept_the_data() {
     world.manual("a", &[1, 2]);
     world.status(2, WantedStatus::Fenced);
     world.status(1, WantedStatus::Fenced);
-    // An old disk that was stopped properly, long ago.
+    // An old disk from a clean shutdown long ago.
     world.register_from(1, 77, DirectoryState::Clean);
     world.status(1, WantedStatus::Unfenced);
     check(
@@ -617,7 +617,7 @@ fn configurations_that_elections_rest_on_take_effect_at_once() {
         ));
         out += &format!("{name}={value}\n{}", world.partitions("a"));
     };
-    // The leader commits alone now: 2 and 3 do not have everything any more.
+    // The leader now commits alone, so 2 and 3 may lack committed records and cannot be in the ELR.
     set(&mut world, "min.insync.replicas", "1");
     world.status(1, WantedStatus::Fenced);
     world.status(2, WantedStatus::Unfenced);

@@ -44,7 +44,8 @@ fn update(world: &mut World, updates: &[(&str, i16, Option<UpgradeType>)]) -> St
     }
 }
 
-/// The controller works at `metadata.version` up to 30, and broker 1 up to this one.
+/// A cluster whose controller supports `metadata.version` up to 30, and whose broker 1 supports it up to
+/// `metadata_max`.
 fn with_a_broker_up_to(metadata_max: i16) -> World {
     let mut world = World::new();
     world.controller = Controller::new(ControllerSettings {
@@ -77,7 +78,7 @@ fn a_broker_that_lacks_a_finalised_level_is_not_registered() {
     let out = [
         register(&mut world, 2, supported(28)),
         register(&mut world, 2, supported(29).split_off(1)),
-        // Known, and back with older software.
+        // A registered broker restarts with an older release.
         register(&mut world, 1, supported(28)),
     ];
     check(

@@ -16,7 +16,8 @@ use crate::{
 
 const INTERNAL: &str = "__consumer_offsets";
 const TOPICS: [&str; 3] = ["a", "b", INTERNAL];
-/// More commands than an operator needs who picks the most useless of the printed ones several times.
+/// The limit on commands in one walk. It suffices even if the operator picks the least useful printed command several
+/// times.
 const COMMANDS_MAX: usize = 100;
 
 type Key = (TopicId, PartitionId);
@@ -25,9 +26,9 @@ struct Walk {
     world: World,
     random: Seeded,
     voters: BTreeSet<NodeId>,
-    /// The records of each replica. All logs of a partition are prefixes of one history.
+    /// The number of records in each replica. All logs of a partition are prefixes of one history.
     lengths: BTreeMap<(Key, NodeId), i64>,
-    /// What the operator has read and typed.
+    /// The messages that the operator has read, and the commands that were run.
     transcript: Vec<String>,
 }
 
@@ -82,7 +83,7 @@ impl Walk {
         (self.lengths).retain(|(key, node), _| states[key].replicas.contains(node));
     }
 
-    /// Running followers fetch up to so many records; their leader's log replaces what they have beyond it.
+    /// Each running follower fetches up to `records` records. A follower that is ahead of its leader is truncated.
     fn replicate(&mut self, records: i64) {
         for (key, state) in self.partitions() {
             let Some(leader) = state.leader else { continue };
@@ -111,7 +112,8 @@ impl Walk {
         }
     }
 
-    /// As `metadata/membership/voters.rs` of the server: only to voters that have a running majority.
+    /// Changes the voters like the server's `metadata/membership/voters.rs`: only if the new set has a running
+    /// majority.
     fn change_voters(&mut self) {
         let image = self.world.image.clone();
         for (node, intent) in image.node_intents() {
@@ -128,7 +130,7 @@ impl Walk {
         self.world.controller.set_voters(self.voters.clone());
     }
 
-    /// One event of the cluster's life before the loss. Operations may be refused.
+    /// Runs one random event of the time before the loss. Operations may be rejected.
     fn live(&mut self) {
         let nodes = self.some_nodes(3);
         let (first, name) = (nodes[0], TOPICS[self.random.below(TOPICS.len())]);
@@ -169,7 +171,7 @@ impl Walk {
         (self.world).submit(ControllerRequest::RaiseInternalTopics { wanted });
     }
 
-    /// Destroys some nodes, recovers the quorum if that needs it, and starts all others.
+    /// Destroys some nodes, recovers the quorum if it has lost its majority, and starts all other nodes.
     fn lose_nodes(&mut self) {
         let all = self.registered();
         let mut lost = self.some_nodes(all.len());
@@ -185,7 +187,7 @@ impl Walk {
         for id in lost {
             self.world.status(id, WantedStatus::Fenced);
             if self.random.below(10) == 0 {
-                // `kafka-cluster unregister`, which leaves the replicas assigned.
+                // Simulates `kafka-cluster unregister`, which leaves the replicas assigned.
                 (self.world).submit(ControllerRequest::RemoveBroker { node: node(id) });
             }
         }
@@ -211,7 +213,7 @@ impl Walk {
         self.world.controller.set_voters(self.voters.clone());
     }
 
-    /// Everything that happens without an operator.
+    /// Runs the cluster's automatic steps until nothing changes.
     fn wait(&mut self) {
         loop {
             let before = (self.world.log.len(), self.voters.clone());
@@ -244,7 +246,8 @@ impl Walk {
         advice.unwrap_or_else(|| panic!("no advice: {}", self.report()))
     }
 
-    /// The note of `cluster status`, or now and then the reason for a stall of `cluster moves`.
+    /// The message that the operator reads: the advice of `cluster status`, or sometimes the reason for a stall from
+    /// `cluster moves`.
     fn read(&mut self) -> String {
         let (image, mut stalls) = (&self.world.image, Vec::new());
         for topic in image.topics() {
@@ -260,7 +263,7 @@ impl Walk {
         }
     }
 
-    /// Does one of the things that a message offers, and returns the message that results.
+    /// Runs one of the commands that a message suggests, and returns the resulting message.
     fn obey(&mut self, message: &str) -> Option<String> {
         let commands: Vec<_> = message.split('`').skip(1).step_by(2).collect();
         self.transcript.push(message.to_owned());
@@ -319,7 +322,7 @@ impl Walk {
         format!("{}\n{}", self.transcript.join("\n"), topics.concat())
     }
 
-    /// Returns the commands that were run.
+    /// Runs the whole walk, and returns the commands that the operator ran.
     fn run(mut self) -> Vec<String> {
         for _ in 0..self.random.below(40) {
             self.live();
@@ -362,7 +365,7 @@ fn unclean_election(ends: LogEnds) -> ControllerRequest {
     })
 }
 
-/// `PROPTEST_CASES` asks for more walks.
+/// Set `PROPTEST_CASES` to run more walks.
 #[test]
 fn after_any_loss_of_nodes_the_printed_advice_leads_to_health_and_keeps_surviving_records() {
     let walks = 250.max(u64::from(ProptestConfig::default().cases));
@@ -465,7 +468,7 @@ fn a_lower_replication_factor_does_not_wait_for_a_dead_replica_to_drop_another_d
     assert_eq!(world.replica_sets("a"), [[1, 2]]);
 }
 
-/// These bytes must stay readable.
+/// The stored samples must stay readable in later releases.
 #[test]
 fn stored_requests_of_level_6_are_read() {
     let operate = |operation| {

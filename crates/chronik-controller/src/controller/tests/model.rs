@@ -1,9 +1,9 @@
-//! Random lives of a small cluster, with the records its replicas hold: whatever brokers, operators
-//! and disks do, what was committed is there, or the leader's epoch is marked as unclean.
+//! A model test that runs random steps on a small cluster and tracks the records of each replica. Whatever brokers,
+//! operators and disks do, the leader has all committed records, or its epoch is marked as unclean.
 //!
-//! Replicas copy, leaders commit what min ISR and every member of the ISR have, and a restart may
-//! lose what its durability class does not promise. After every step the image is checked for I3,
-//! I5 and I6, and for leaders that should be there and are not.
+//! Followers replicate. A leader commits the records that every ISR member has, if the ISR meets min ISR. A restart may
+//! lose the records that the topic's durability does not guarantee. After every step the image is checked for I3, I5
+//! and I6, and for partitions that should have a leader but have none.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,23 +21,23 @@ const TOPICS: [&str; 3] = ["a", MEMORY, INTERNAL];
 
 type Key = (TopicId, PartitionId);
 
-/// A step: what, and three numbers for whom and how.
+/// A step: its kind, a number that selects the broker or topic, and two parameters.
 type Step = (u8, u8, u8, u8);
 
 type Logs = BTreeMap<(Key, NodeId), Vec<u32>>;
 
 struct Model {
     world: World,
-    /// The data directory of each broker, and the next one.
+    /// The data directory of each broker.
     directories: BTreeMap<i32, u8>,
     next_directory: u8,
-    /// What each replica holds.
+    /// The records of each replica.
     logs: Logs,
-    /// Directories that were taken out of brokers, with what they hold.
+    /// The directories that were removed from brokers, with their logs.
     shelf: Vec<(i32, u8, Logs)>,
     next_record: u32,
     committed: BTreeMap<Key, Vec<u32>>,
-    /// Who leads in each epoch: one process.
+    /// The leader of each leader epoch, which must be a single process.
     leaders: BTreeMap<(Key, LeaderEpoch), (NodeId, BrokerEpoch)>,
 }
 
@@ -81,7 +81,7 @@ impl Model {
         all.collect()
     }
 
-    /// A new process of a broker, after a crash, a stop or with a new disk.
+    /// Restarts a broker: after a clean shutdown, after a crash, or with another disk.
     fn restart(&mut self, id: i32, how: u8, cut: u8) {
         let me = node(id);
         let mine = self.partitions().into_iter();
@@ -94,7 +94,7 @@ impl Model {
             _ => DirectoryState::Lost,
         };
         if state == DirectoryState::Lost {
-            // While its earlier process has a session, another directory is refused.
+            // A different directory is rejected while the broker's previous process has a session.
             let registered = self.world.image.broker(me);
             if registered.is_some_and(|broker| !broker.fenced) {
                 return;
@@ -110,7 +110,7 @@ impl Model {
         self.register(id, state);
     }
 
-    /// A new disk, or one that was in this broker before and calls itself clean.
+    /// Gives a broker a new disk, or one of its former disks, which reports a clean shutdown.
     fn change_disks(&mut self, id: i32, how: u8) {
         let me = node(id);
         let (mine, others) = std::mem::take(&mut self.logs)
@@ -136,7 +136,7 @@ impl Model {
         self.register(id, state);
     }
 
-    /// Records come and go between replicas, and the leader commits.
+    /// Each leader appends records, followers truncate and fetch, and the leader commits.
     fn replicate(&mut self, how: u8, length: u8) {
         for (name, key, state) in self.partitions() {
             let Some(leader) = state.leader else { continue };
@@ -174,8 +174,8 @@ impl Model {
         }
     }
 
-    /// Every leader proposes who has caught up and is wanted; now and then one finds its own log
-    /// damaged.
+    /// Every leader proposes the caught-up replicas that the bits of `wanted` select. Sometimes a leader finds its own
+    /// log damaged and leaves the ISR.
     fn propose(&mut self, wanted: u8) {
         for (name, key, state) in self.partitions() {
             let Some(leader) = state.leader else { continue };
@@ -217,7 +217,7 @@ impl Model {
             };
             results[&key.0][0].1.as_ref().expect("a correct proposal");
             if resigns {
-                // It was damaged, and is copied anew.
+                // The leader's log was damaged, so it is replicated again from the start.
                 self.log(key, leader).clear();
             }
         }
@@ -241,7 +241,7 @@ impl Model {
         self.world.create(vec![wanted]);
     }
 
-    /// A partition gets other replicas, or back those it had.
+    /// Starts or cancels the reassignment of a partition.
     fn reassign(&mut self, which: u8, how: u8, count: u8) {
         let brokers = i32::try_from(self.directories.len()).expect("few");
         let replicas = (0..brokers).map(|at| node((i32::from(how) + at) % brokers + 1));
@@ -277,7 +277,7 @@ impl Model {
         self.world.operate(operation);
     }
 
-    /// Brokers that are there delete what lies on others now.
+    /// Active brokers delete the logs of partitions that have moved to other brokers.
     fn delete_moved(&mut self) {
         let image = &self.world.image;
         self.logs.retain(|((topic, partition), node), _| {
@@ -394,7 +394,7 @@ impl Model {
         }
     }
 
-    /// What must be so after every decision.
+    /// Checks the invariants that must hold after every decision.
     fn check(&mut self, before: &MetadataImage) {
         for (name, key, state) in self.partitions() {
             let image = &self.world.image;

@@ -30,7 +30,7 @@ impl World {
         world
     }
 
-    /// Nodes 1 to `nodes`, of which the first three vote.
+    /// A cluster of nodes 1 to `nodes`, of which the first three are voters.
     pub(super) fn of_nodes(nodes: i32) -> Self {
         let mut world = Self::at_newest_level();
         (1..=nodes).for_each(|id| world.start(id));
@@ -113,7 +113,7 @@ impl World {
         }
     }
 
-    /// Advances and catches up until nothing changes.
+    /// Advances the moves and expands the ISRs until nothing changes.
     pub(super) fn settle(&mut self) {
         loop {
             let entries = self.log.len();
@@ -447,7 +447,7 @@ fn a_restart_is_blocked_by_the_quorum_and_by_min_isr() {
     );
 }
 
-/// Level 2 as it is stored. These bytes must stay readable.
+/// The stored samples of level 2 must stay readable in later releases.
 #[test]
 fn stored_samples_of_level_2_are_read() {
     let mut world = World::at_level(ChronikVersion::Operations);

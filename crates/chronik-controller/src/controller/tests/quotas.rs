@@ -6,7 +6,7 @@ use super::*;
 use crate::controller::quotas::ENTITIES_MAX;
 use crate::{AlterClientQuotas, ItemResult, QuotaAlteration, QuotaFilter, QuotaKey};
 
-/// Reads `user=alice,client-id`; a type without a name is the default entity.
+/// Parses an entity such as `user=alice,client-id`. A type without a name is the default entity.
 fn parse(entity: &str, ops: &[(&str, Option<f64>)]) -> ItemResult<QuotaAlteration> {
     let parts = entity.split(',').filter(|part| !part.is_empty());
     let parts = parts.map(|part| match part.split_once('=') {
@@ -188,7 +188,7 @@ fn nothing_is_stored_below_level_3_for_a_duplicate_for_a_dry_run_or_beyond_the_l
     assert_eq!(world.image.client_quotas().len(), ENTITIES_MAX);
 }
 
-/// Quotas as they are stored. These bytes must stay readable.
+/// The stored samples of quotas must stay readable in later releases.
 #[test]
 fn stored_samples_of_client_quotas_are_read() {
     let client = [

@@ -1,4 +1,4 @@
-//! Partitions that get other replicas: what is refused, when it is done, and how it is taken back.
+//! Tests of partition reassignments: validation, completion and cancellation.
 
 use super::*;
 use crate::request::{AlterPartitionReassignments, PartitionReassignment};
@@ -31,12 +31,12 @@ impl World {
         }
     }
 
-    /// Gives the first partition other replicas, or takes that back.
+    /// Reassigns the first partition, or cancels its reassignment if `replicas` is `None`.
     pub(super) fn reassign(&mut self, name: &str, replicas: Option<&[i32]>) -> String {
         self.ask_to_reassign((name, 0), replicas, true)
     }
 
-    /// The leader of the first partition has these replicas in sync.
+    /// The leader of the first partition proposes this ISR.
     fn in_sync(&mut self, name: &str, isr: &[i32]) -> String {
         let topic = self.image.topic(name).expect("exists");
         let state = topic.partition(FIRST).expect("exists");
@@ -61,7 +61,7 @@ impl World {
         self.replicas(name)
     }
 
-    /// The first partition, and which of its replicas come and go.
+    /// Describes the first partition, with the replicas that are being added (+) and removed (-).
     fn replicas(&self, name: &str) -> String {
         let topic = self.image.topic(name).expect("exists");
         let state = topic.partition(FIRST).expect("exists");
@@ -79,7 +79,7 @@ fn a_partition_moves_once_its_new_replicas_are_in_sync_and_so_does_its_leader() 
     let mut world = World::with_brokers(&[1, 2, 3]);
     world.manual("a", &[1, 2]);
     let mut out = world.reassign("a", Some(&[2, 3]));
-    // Writes go on meanwhile as before.
+    // Min ISR is unchanged during the reassignment, so writes continue.
     let topic = world.image.topic("a").expect("exists");
     let state = topic.partition(FIRST).expect("exists");
     assert_eq!(world.image.min_isr(&topic.name, state), 1);
@@ -123,7 +123,7 @@ fn a_partition_that_shrinks_waits_for_all_that_stay() {
 
 #[test]
 fn whoever_came_stays_until_enough_of_the_former_replicas_are_in_sync_again() {
-    // It is the same whether an operator names the former replicas or cancels, and how often.
+    // The result is the same whether an operator reassigns to the former replicas or cancels, even twice.
     for back in [&[Some(&[1, 2, 3][..])][..], &[None, None]] {
         let mut world = World::with_brokers(&[1, 2, 3, 4, 5, 6]);
         world.manual("a", &[1, 2, 3]);
@@ -169,7 +169,8 @@ fn nobody_goes_while_writes_need_him() {
     );
 }
 
-/// A partition on its way from 1 and 2 to 2 and 3, of which 2 lags: `away` goes while 1 and 3 are in sync.
+/// A partition that is moving from replicas 1 and 2 to 2 and 3. Replica 2 lags, and broker `away` is fenced while 1 and
+/// 3 are in sync.
 fn moving_without(away: i32) -> World {
     let mut world = World::with_brokers(&[1, 2, 3]);
     let min_isr = "min.insync.replicas".to_owned();
@@ -217,7 +218,7 @@ fn a_change_gives_way_to_another_one_and_a_cancellation_goes_back_to_the_beginni
     out += &world.reassign("a", None);
     world.reassign("a", Some(&[2, 3]));
     world.reassign("a", Some(&[2, 4]));
-    // Nobody waits for 3 any more.
+    // The reassignment no longer waits for replica 3.
     out += &world.in_sync("a", &[1, 2, 4]);
     check(
         &out,

@@ -1,4 +1,4 @@
-//! Rebalances and replication factor changes: what is even afterwards, and at what cost.
+//! Tests of rebalances and replication factor changes: how balanced the result is, and how many moves it takes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -99,7 +99,7 @@ fn the_stored_mark_of_a_recovery_is_read_from_a_record_and_from_a_snapshot() {
     record.write(&mut written);
     assert_eq!(written.bytes, stored);
 
-    // An image with nothing but the mark.
+    // A snapshot of an image that has only the recovery record.
     let snapshot = [&[4][..], &[0; 27], &[0, 0, 0, 1], &stored].concat();
     let image = MetadataImage::decode(&snapshot).expect("is read");
     assert!(image.recoveries().eq([&mark]));

@@ -1,4 +1,4 @@
-//! Topics and their partitions: created, refused, deleted.
+//! Tests of creating and deleting topics, and of adding partitions.
 
 use super::*;
 
@@ -108,7 +108,7 @@ fn topics_are_deleted_by_name_or_id_and_their_configs_go_with_them() {
     );
     assert_eq!(world.image.topic_count(), 0);
     assert_eq!(world.image.configured().count(), 0);
-    // The name is free, and so is the one it collided with.
+    // A name that collided with the deleted topic can now be used.
     check(
         &world.create(vec![topic("a_x", 1, 1)]),
         expect!["a_x: 1 x 1"],
@@ -202,7 +202,7 @@ fn groups_have_the_replicas_they_want_or_all_there_can_be_whatever_topics_of_use
             offsets_replication_factor: of_groups,
             ..ControllerSettings::default()
         });
-        // It votes, and has yet to register.
+        // Node 2 is a voter, so it counts as a broker even before it registers.
         world.controller.set_voters([node(1), node(2)]);
         world.create(vec![
             topic("__consumer_offsets", 1, -1),

@@ -8,7 +8,7 @@ use chronik_findings::clients::{Amount, Identity};
 use chronik_protocol::ApiKey;
 use chronik_types::{ErrorCode, Instant, Principal, TopicId};
 
-/// Further topics of one client are not counted. These take 48 KiB.
+/// The limit on the topics that are counted for one client. This many entries take 48 KiB.
 const TOPICS_MAX: usize = 1024;
 const ERRORS_MAX: usize = 32;
 
@@ -18,7 +18,7 @@ pub(crate) enum Direction {
     Read,
 }
 
-/// Connections that agree in all of this count as one client.
+/// Connections for which all of these fields are equal count as one client.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Client {
     pub(super) principal: Principal,
@@ -43,7 +43,7 @@ impl Client {
     }
 }
 
-/// A count in all, in this round, and in the one before.
+/// Three counts: the total, the current round, and the previous round.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Meter([u64; 3]);
 
@@ -76,7 +76,7 @@ pub(super) struct Usage {
     pub(super) last_request: Instant,
     pub(super) requests: Meter,
     pub(super) apis: Vec<ApiUsage>,
-    /// Bytes, in ascending order of the keys.
+    /// The bytes by topic and direction, sorted by key.
     pub(super) topics: Vec<((TopicId, Direction), Meter)>,
     pub(super) errors: Vec<(ApiKey, ErrorCode, u64)>,
 }
@@ -99,7 +99,7 @@ impl Usage {
         }
     }
 
-    /// Returns whether the API is new.
+    /// Counts a request, and returns whether it is the first one of its API.
     pub(super) fn count_request(
         &mut self,
         api_key: ApiKey,

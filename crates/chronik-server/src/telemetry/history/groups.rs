@@ -45,8 +45,8 @@ struct Sample {
 }
 
 impl GroupHistory {
-    /// Adds a sample for the first [`GROUPS_MAX`] groups. A group that is not among them keeps its
-    /// samples for an hour, unless the limit is exceeded: it may be missing only for a moment.
+    /// Adds a sample for each of the first [`GROUPS_MAX`] groups. Any other group may be missing only briefly, so it
+    /// keeps its samples for an hour, unless the history holds too many groups.
     pub(crate) fn record(&mut self, now: Instant, groups: Vec<(String, GroupTotals)>) {
         let fits = |(name, totals): &(String, GroupTotals)| {
             name.len() <= NAME_BYTES_MAX && totals.topics.len() <= TOPICS_MAX
@@ -82,8 +82,8 @@ impl GroupHistory {
 }
 
 impl GroupTotals {
-    /// `bounds` has log start offsets and high watermarks. `None` if it lacks a partition, because the
-    /// sums would understate the lag.
+    /// Sums up `commits`. `bounds` has each partition's log start offset and high watermark. Returns `None` if it lacks
+    /// a partition, because the sums would understate the lag.
     pub(crate) fn of(
         commits: &[((TopicId, PartitionId), Offset)],
         bounds: &BTreeMap<(TopicId, PartitionId), Range<Offset>>,
@@ -96,7 +96,7 @@ impl GroupTotals {
             totals.partitions += 1;
             totals.lag += end - committed.max(start).min(end);
             totals.high_watermarks += end;
-            // A client can commit any offset.
+            // The sum saturates, because a client can commit any offset.
             totals.committed_offsets = totals.committed_offsets.saturating_add(committed);
         }
         Some(totals)

@@ -14,7 +14,7 @@ const INTERVALS_MAX: usize = (SPAN.as_secs() / TRAFFIC_INTERVAL.as_secs()) as us
 /// Consecutive intervals without a gap, so that those of several nodes can be added by position.
 #[derive(Default)]
 pub(crate) struct TrafficHistory {
-    /// The end of the newest interval, and the counters then.
+    /// The end of the newest interval, and the counters at that time.
     latest: Option<(Instant, TrafficCounters)>,
     /// The increase of the counters in each interval, the newest first.
     intervals: VecDeque<TrafficCounters>,
@@ -50,7 +50,8 @@ impl TrafficHistory {
         end + TRAFFIC_INTERVAL
     }
 
-    /// Each item is the produced bytes, fetched bytes and produced records, and then the latency counts.
+    /// The history as JSON. Each item lists an interval's produced bytes, fetched bytes and produced records, and then
+    /// its latency counts.
     pub(crate) fn report(&self) -> Value {
         let items = self.intervals.iter().map(|interval| {
             let mut numbers = vec![
@@ -66,7 +67,8 @@ impl TrafficHistory {
 }
 
 impl TrafficCounters {
-    /// The latency counts are not divided by the intervals, because only their proportions matter.
+    /// The increase per interval since `before`. The latency counts are not divided by the number of intervals, because
+    /// only their proportions matter.
     fn increase_since(&self, before: &Self, intervals: u64) -> Self {
         // The count of records falls when a topic is deleted.
         let share = |now: u64, before: u64| now.saturating_sub(before) / intervals;

@@ -1,4 +1,4 @@
-//! What does not fit together is refused, and the log says why.
+//! Tests that mismatched configurations and versions are rejected, and that the log says why.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use chronik_settings::Voter;
 use super::{Cluster, client, env, in_time, ready, three_vote};
 use crate::log;
 
-/// What a node says of another one's list. As they are set: `ID@HOST:PORT,...`.
+/// The message that a node logs if another node's voter list differs. The lists have the setting's format:
+/// `ID@HOST:PORT,...`.
 fn differ(other: i32, theirs: &[Voter], ours: &[Voter]) -> String {
     let [theirs, ours] = [theirs, ours].map(|voters| {
         let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
@@ -48,8 +49,8 @@ async fn voters_with_different_lists_name_both_and_form_a_cluster_once_they_agre
     }
 }
 
-/// Leaves the metadata log of a lone node that is stopped as newer software would, which works at a
-/// higher level of a feature, and as a cluster does that has missed the node.
+/// Appends two records to the metadata log of a stopped single node: a higher feature level, as a newer release would
+/// write, and the fencing of the node, as a cluster would write during its absence.
 async fn finalise(data_dir: &Path, member: Member, feature: &str, level: i16) {
     let dir = data_dir.join("metadata");
     let options = RaftOptions::new(env(), dir, member, Arc::new(NoTransport));
@@ -96,7 +97,7 @@ async fn a_broker_that_lacks_a_feature_level_says_why_and_sends_no_client_to_its
             if answer.is_ok_and(|answer| answer.brokers.is_empty()) {
                 break;
             }
-            // It may not know yet what its controller does.
+            // The broker may not have caught up with its controller yet.
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
