@@ -1,4 +1,4 @@
-//! What the node has a limited amount of: memory, disk space, its data directory, read bandwidth.
+//! The node's limited resources: memory, disk space, its data directory and read bandwidth.
 //!
 //! Absent: partitions and requests.
 

@@ -21,7 +21,7 @@ pub(crate) struct Services {
     pub(crate) tables: Tables,
 }
 
-/// Nearly every handler needs only the broker.
+/// `Services` dereferences to the broker, because nearly every handler needs only the broker.
 impl Deref for Services {
     type Target = Arc<Broker>;
 
@@ -31,7 +31,8 @@ impl Deref for Services {
 }
 
 impl Services {
-    /// A corrupt range of a partition is repaired or dropped. Its coordinator, if it has one here, reads it now.
+    /// Reloads the coordinator of a partition, if this node runs one, after a corrupt range of the partition was
+    /// repaired or dropped.
     pub(crate) fn reload_coordinator(&self, partition: &crate::replica::partition::Partition) {
         let image = self.broker.image();
         self.broker.groups.reload(&image, partition);

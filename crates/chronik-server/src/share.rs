@@ -1,11 +1,11 @@
 //! Share groups on the leaders of their partitions: which records each member holds.
 //!
-//! - `partition`: one group's delivery of one partition, and reading for it.
+//! - `partition`: one group's delivery state for one partition, and the reads from its log.
 //! - `sessions`: the partitions that each member fetches.
-//! - `store`: loads and saves through the group's coordinator (I16); `wire` has the peer messages.
-//! - `dead_letters`: writes the records that a group gives up to its dead-letter topic.
-//! - `dead_letter_topic`: whether a topic may take them.
-//! - `activity`: what each group has had delivered and dropped here, for the status and the console.
+//! - `store`: loads and saves the state through the group's coordinator (I16); `wire` has the peer messages.
+//! - `dead_letters`: writes the records that a group gives up on to its dead-letter topic.
+//! - `dead_letter_topic`: whether a topic may receive dead letters.
+//! - `activity`: each group's counts of delivered and dropped records on this node, for the status and the console.
 
 mod activity;
 mod config;
@@ -45,7 +45,7 @@ pub(crate) struct Shares {
     pub(crate) node: Arc<Broker>,
     /// Validates dead letters.
     registry: Arc<Registry>,
-    /// Reads records, also evicted ones.
+    /// Reads records, including evicted ones.
     remote: Arc<Remote>,
     groups: Mutex<BTreeMap<Str, Arc<ShareGroup>>>,
     sessions: Mutex<Sessions>,
@@ -55,13 +55,13 @@ pub(crate) struct Shares {
     pub(crate) dead_letters_waiting: Notify,
     counters: Counters,
     activities: Mutex<Activities>,
-    /// The number of acquisitions.
+    /// The number of acquisitions so far, which orders partitions by their last acquisition.
     turns: AtomicU64,
-    /// By group.
+    /// Suppresses repeated warnings for each group.
     warnings: LogOnce<String>,
 }
 
-/// Numbers of records.
+/// The record counts for this node's metrics.
 #[derive(Default)]
 struct Counters {
     delivered: AtomicU64,
@@ -77,10 +77,10 @@ fn count(counter: &AtomicU64, records: impl TryInto<u64>) {
 /// One group's partitions on this node.
 pub(crate) struct ShareGroup {
     pub(crate) id: Str,
-    /// With the index of the metadata that it was read from.
+    /// The cached configuration, with the index of the metadata that it was read from.
     config: Mutex<Option<(Option<LogIndex>, Arc<ShareConfig>)>>,
     partitions: Mutex<BTreeMap<PartitionKey, Arc<SharePartition>>>,
-    /// Held during a load: a second load of a partition would fence the first.
+    /// The mutex is held during a load, because a second load of a partition would fence the first.
     loading: tokio::sync::Mutex<()>,
 }
 
@@ -97,7 +97,7 @@ impl ShareGroup {
         }
     }
 
-    /// A loaded partition that this node still owns, as far as it knows.
+    /// Returns a partition if it is loaded and this node is not known to have lost its ownership.
     pub(crate) fn partition(&self, key: PartitionKey) -> Option<Arc<SharePartition>> {
         let partition = self.partitions.lock().get(&key).cloned();
         partition.filter(|partition| partition.is_current())
@@ -148,7 +148,7 @@ impl Shares {
         group
     }
 
-    /// All groups, after those without partitions and requests have been dropped.
+    /// Drops the groups that have neither partitions nor running requests, and returns the remaining groups.
     pub(crate) fn groups(&self) -> Vec<Arc<ShareGroup>> {
         let mut groups = self.groups.lock();
         groups.retain(|_, it| Arc::strong_count(it) > 1 || !it.partitions.lock().is_empty());

@@ -1,7 +1,7 @@
-//! The node's part in Iceberg tables: which ones it writes, and what it reports of them.
+//! The node's role in Iceberg tables: which tables it writes, and what it reports about them.
 //!
-//! Keeps: an assignment only spreads the work. Two nodes that write one table for a while do no harm.
-//! Absent: the writer and the catalog, which the binary supplies; the simulation runs without them.
+//! Keeps: assignments only spread the work, so it is safe if two nodes write the same table for a while. Absent: the
+//! writer and the catalog, which the binary supplies; the simulation runs without them.
 
 mod positions;
 
@@ -27,7 +27,7 @@ use crate::broker::Broker;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
 use crate::telemetry::health::Stage;
 
-/// Finding the tables reads all topics, so the next search waits this many times as long as one has taken.
+/// Finding the assigned tables scans all topics, so the next scan waits this many times as long as the last one took.
 const ASSIGNMENT_PAUSE: u32 = 20;
 
 /// The tables that a node writes, by the names of their topics.
@@ -42,13 +42,13 @@ pub trait TableEngine: Send + Sync {
         assignments: watch::Receiver<Assignments>,
     ) -> BoxFuture<'static, ()>;
 
-    /// `None` for a table that it has not begun to write.
+    /// Returns a table's report, or `None` if the engine has not begun to write that table.
     fn report(&self, topic: &str) -> Option<TableReport>;
 
-    /// Has a table take its new records without waiting for its interval.
+    /// Commits a table's new records without waiting for its commit interval.
     fn commit_now(&self, topic: &str);
 
-    /// Begins an erasure, or reports how far it is. `None` for a table that it does not write.
+    /// Begins an erasure, or reports its progress. Returns `None` for a table that this engine does not write.
     fn erase(&self, request: &EraseTableRowsRequest) -> Option<EraseTableRowsResponse>;
     /// Reads any table's columns from the store, and counts its rows before a time.
     fn inspect<'a>(
@@ -65,28 +65,28 @@ pub trait TableEngine: Send + Sync {
     ) -> BoxFuture<'a, CatalogResponse>;
 }
 
-/// How a client inside the node reaches topics and schemas, on any runtime. No ACL or quota limits the table writer, and
-/// it can change nothing.
+/// The interface through which a client inside the node reaches topics and schemas, from any runtime. No ACL or quota
+/// limits the table writer, and its access is read-only.
 pub trait NodeAccess: Send + Sync {
-    /// The node that it runs on.
+    /// The id of the node that the client runs on.
     fn id(&self) -> NodeId;
 
-    /// Has a node serve a Kafka request. The error is the reason why there is no response.
+    /// Sends a Kafka request to a node. The error explains why there is no response.
     fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
 
     /// Whether the built-in schema registry is in use.
     fn has_registry(&self) -> bool;
 
-    /// Has the built-in schema registry serve a request.
+    /// Sends a request to the built-in schema registry.
     fn call_registry(&self, request: RegistryRequest) -> BoxFuture<'static, RegistryResponse>;
 }
 
-/// A user of the catalog, who has logged in.
+/// An authenticated user of the catalog.
 pub trait TableViewer: Sync {
-    /// The tables that the user may describe, or `only` that one.
+    /// Lists the tables that the user may describe. `only` restricts the list to one table.
     fn tables(&self, only: Option<&str>) -> Vec<String>;
 
-    /// Whether the user may read one of them. A denial goes to the audit log.
+    /// Whether the user may read a table. A denial goes to the audit log.
     fn may_read(&self, topic: &str) -> bool;
 }
 
@@ -97,7 +97,7 @@ pub(crate) struct Tables {
     node: Arc<Broker>,
     /// `None` without `chronik.table.url`.
     pub(crate) engine: Option<Arc<dyn TableEngine>>,
-    /// Set while [`Self::run`] runs. Weak, because it refers to this node.
+    /// Set while [`Self::run`] runs. The reference is weak, because the `NodeAccess` refers back to this node.
     source: OnceLock<Weak<dyn NodeAccess>>,
 }
 
@@ -110,7 +110,8 @@ impl Tables {
         }
     }
 
-    /// Runs until it is aborted. A node without a store writes no table, but its replicas still wait for those of others.
+    /// Runs until it is aborted. A node without a store writes no table, but its replicas still keep records for the
+    /// tables that other nodes write.
     pub(crate) async fn run(&self, source: Arc<dyn NodeAccess>) {
         self.source.get_or_init(|| Arc::downgrade(&source));
         self.node.health.reached(Stage::Ready).await;
@@ -150,7 +151,7 @@ impl Tables {
         topics.collect_btree()
     }
 
-    /// Of a table that is assigned to this node.
+    /// Returns the report of a table that is assigned to this node.
     pub(crate) fn report(&self, topic: &str) -> TableReport {
         let unread = || TableReport {
             name: topic.into(),
@@ -165,7 +166,7 @@ impl Tables {
         }
     }
 
-    /// Adds nothing on a node that writes no table.
+    /// Adds the metrics of the tables that this node writes, if there are any.
     pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
         let assigned = self.assigned(&self.node.image());
         let reports: Vec<_> = assigned.keys().map(|topic| self.report(topic)).collect();

@@ -7,9 +7,10 @@
 //! response: the replica's removal offset i64 if the request had one, next offset option i64, batches
 //! ```
 //!
-//! The response has all that the replica holds from `from` up to the next offset; without one, the
-//! replica cannot supply the start of the range. Keeps I2: two logs that have the same leader epoch at
-//! an offset have the same history up to there, and only such a log responds with batches.
+//! The response has every record that the replica holds from `from` up to the next offset. A response without a next
+//! offset means that the replica cannot supply the start of the range. Keeps I2: two logs that have the same leader
+//! epoch at an offset have the same history up to that offset, and a replica responds with batches only if its history
+//! matches in this way.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::replica::replication::TopicIdPartition;
 
-/// Bytes of a response, but for its first batch. Small, because heartbeats share the connection.
+/// The size limit of a response, which only its first batch may exceed. It is small because heartbeats share the
+/// connection.
 const RESPONSE_BYTES: usize = 256 << 10;
 
 /// A request for a range of another replica's log.
@@ -44,7 +46,7 @@ pub(crate) struct RangeFetch {
 /// The response to a [`RangeFetch`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct RangeResponse {
-    /// The batches may lack tombstones and markers below this offset. It is taken after they were read.
+    /// The batches may lack tombstones and markers below this offset, which is sampled after the batches were read.
     pub(crate) removal: Option<Offset>,
     pub(crate) read: Option<LogRead>,
 }
@@ -88,7 +90,7 @@ impl RangeFetch {
         }
     }
 
-    /// The start of the range as this node has it. May wait for the disk.
+    /// Reads the start of the range from this node's replica. May wait for the disk.
     fn read(&self, partition: &Partition) -> Result<Option<LogRead>, ReadError> {
         let (log, Range { start, end }) = (&partition.log, self.offsets.clone());
         let has_same_history = || match self.witness {
@@ -104,7 +106,7 @@ impl RangeFetch {
             return Ok(None);
         }
         match log.read_verified(start, RESPONSE_BYTES, log_end) {
-            // Checked again, because a truncation or a compaction may have come between.
+            // The log is checked again, because a truncation or a compaction may have run during the read.
             Ok(read) => Ok(prefix_below(&read, end).filter(|_| is_usable())),
             Err(ReadError::Corrupt { .. } | ReadError::OutOfRange { .. }) => Ok(None),
             Err(error) => Err(error),
@@ -112,7 +114,7 @@ impl RangeFetch {
     }
 }
 
-/// The batches below `end`; `None` if a batch lies across it.
+/// Returns the batches below `end`, or `None` if a batch spans `end`.
 fn prefix_below(read: &LogRead, end: Offset) -> Option<LogRead> {
     let mut batches = BatchIter::new(&read.batches).map_while(Result::ok);
     let (len, next_offset) = match batches.find(|(_, header)| header.next_offset() > end.get()) {

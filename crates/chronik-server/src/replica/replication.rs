@@ -53,7 +53,7 @@ pub(crate) type TopicIdPartition = (TopicId, PartitionId);
 /// The active brokers, with their broker epochs.
 pub(crate) type LiveBrokers = Arc<BTreeMap<NodeId, BrokerEpoch>>;
 
-/// What all partitions of a node share for their replication.
+/// The replication state that all partitions of a node share.
 pub(crate) struct Replication {
     pub(crate) node: NodeId,
     pub(crate) clock: Clock,
@@ -63,11 +63,11 @@ pub(crate) struct Replication {
     /// The high watermark checkpoint.
     pub(crate) high_watermarks: Arc<HighWatermarks>,
     live: RwLock<LiveBrokers>,
-    /// The live brokers that have not stepped aside.
+    /// The live brokers that have not reported a fault.
     without_fault: RwLock<LiveBrokers>,
     /// The brokers of `without_fault` whose disks are not full.
     with_disk_space: RwLock<LiveBrokers>,
-    /// Those that have stepped aside and can still store records.
+    /// The live brokers that have reported a fault but can still store records, for example on a slow disk.
     slow: RwLock<LiveBrokers>,
     /// The live brokers whose disks are full.
     full: RwLock<Vec<NodeId>>,
@@ -77,15 +77,16 @@ pub(crate) struct Replication {
     pub(crate) deadlines: Deadlines,
     pub(crate) read_threads: ReadThreads,
     pub(crate) bulk: BulkTransfers,
-    /// The rates for replicas that are not in sync.
+    /// The throttles for replicas that are not in sync.
     pub(crate) throttles: Arc<Throttles>,
     /// Counts of ISR changes and elections.
     pub(crate) changes: PartitionChanges,
     /// Replicas whose rebuild waits for its turn, or has ended.
     pub(crate) rebuilds: DirtySet<TopicIdPartition>,
-    /// While no rebuild can go on: the bytes that the smallest needs, and the bytes that it may use.
+    /// Set while no rebuild has enough disk space to continue: the bytes that the smallest rebuild needs, and the bytes
+    /// available to it.
     pub(crate) rebuild_shortage: RwLock<Option<(u64, u64)>>,
-    /// The requests and responses of the connections to followers.
+    /// The number of requests and responses on the connections to followers.
     pub(crate) messages: AtomicU64,
     coordinates_cleanup: AtomicBool,
 }
@@ -123,13 +124,13 @@ impl Replication {
         })
     }
 
-    /// Whether replicas exchange how far they are compacted. Until then no removal offset advances,
-    /// except that of a sole replica.
+    /// Whether replicas exchange their compaction progress. Until they do, only a partition's sole replica advances its
+    /// removal offset.
     pub(crate) fn coordinates_cleanup(&self) -> bool {
         self.coordinates_cleanup.load(Ordering::Relaxed)
     }
 
-    /// The cluster has feature level 6.
+    /// Called once the cluster has feature level 6.
     pub(crate) fn enable_cleanup(&self) {
         self.coordinates_cleanup.store(true, Ordering::Relaxed);
     }
@@ -143,7 +144,8 @@ impl Replication {
         Arc::clone(&with_disk_space)
     }
 
-    /// The brokers that may join an ISR of one member: a slow copy is better than none.
+    /// Returns the brokers that may join an ISR of one member. They include slow brokers, because a slow second replica
+    /// is better than none.
     pub(crate) fn second_copy_brokers(&self, topic: &TopicName) -> LiveBrokers {
         let mut brokers = self.isr_eligible_brokers(topic);
         for (node, broker_epoch) in self.slow.read().iter() {
@@ -152,7 +154,7 @@ impl Replication {
         brokers
     }
 
-    /// Includes brokers with a full disk, which keep their records and may still be in sync.
+    /// Returns all live brokers, including those with a full disk, which keep their records and may still be in sync.
     pub(crate) fn all_live_brokers(&self) -> LiveBrokers {
         Arc::clone(&self.live.read())
     }
@@ -169,8 +171,8 @@ impl Replication {
         self.full.read().clone()
     }
 
-    /// Updates the sets of brokers from the image. Fencings from before this process registered may be old, so they do
-    /// not count as recent.
+    /// Updates the sets of brokers from the image. A broker that was fenced before this process registered does not
+    /// count as recently fenced, because the fencing may be old.
     pub(crate) fn set_brokers(&self, image: &MetadataImage, was_broker: bool) {
         let active = || image.brokers().filter(|broker| broker.is_active());
         let set = |of: &RwLock<LiveBrokers>, brokers: BTreeMap<NodeId, BrokerEpoch>| {
@@ -191,7 +193,7 @@ impl Replication {
             &self.without_fault,
             without_fault.map(broker_epoch).collect_btree(),
         );
-        // The controller of an older release would refuse them.
+        // The controller of an older release would refuse to add slow brokers to an ISR.
         let may_join = image
             .running_node_without(ChronikVersion::HealthReports)
             .is_none();

@@ -1,10 +1,9 @@
 //! Validates and repairs a produced batch before it is appended, as Kafka's `LogValidator` does.
 //!
-//! Every record of every batch is read, whatever its codec. A wrong max timestamp or timestamp type
-//! is corrected in the header; wrong offset deltas, or a codec other than the topic's, make the
-//! batch be rebuilt. Keeps I14: codecs run on a stream, within the node's `CodecPool`.
-//! Absent: `LogAppendTime` and the producer's sequence, which the log handles under its lock, and
-//! whether the schema ids that it collects are registered (`registry/validation`).
+//! Every record of every batch is read, whatever its codec. A wrong max timestamp or timestamp type is corrected in the
+//! header. A batch with wrong offset deltas, or with a codec other than the topic's, is rebuilt. Keeps I14: codecs run
+//! on a stream, within the node's `CodecPool`. Absent: `LogAppendTime` and the producer's sequence, which the log
+//! handles under its lock, and checking that the collected schema ids are registered (`registry/validation`).
 
 mod allowance;
 mod imported;
@@ -40,16 +39,16 @@ pub(crate) struct AppendRequest {
     pub(crate) topic: TopicId,
     pub(crate) partition: PartitionId,
     pub(crate) acks: Acks,
-    /// The version of the Produce request: old ones may not carry zstd.
+    /// The version of the Produce request. Old versions may not carry zstd.
     pub(crate) version: i16,
-    /// A transactional batch requires it.
+    /// Whether the request has a transactional id, which a transactional batch requires.
     pub(crate) has_transactional_id: bool,
-    /// The broker's own records have no schema.
+    /// False for the broker's own records, which have no schema.
     pub(crate) is_from_client: bool,
     pub(crate) records: Bytes,
 }
 
-/// A batch that its topic accepts, if its schemas are registered.
+/// A batch that passed validation. Its schemas have yet to be checked against the registry.
 pub(crate) struct Validated {
     /// The bytes to store.
     pub(crate) batch: Bytes,
@@ -63,7 +62,7 @@ pub(crate) enum Rejected {
     Produce(ProduceError),
     /// There is no batch at all.
     Empty,
-    /// It is not one valid batch of the current format.
+    /// The records are not exactly one valid batch of the current format.
     Batch(BatchError),
     /// Larger than `max.message.bytes`.
     TooLarge {
@@ -77,7 +76,7 @@ pub(crate) enum Rejected {
     },
     /// The base offset is not zero. Only the leader assigns offsets.
     BaseOffset(i64),
-    /// zstd before Produce v7.
+    /// The batch uses zstd in a Produce request before v7.
     ZstdTooEarly,
     /// A client wrote a control batch.
     Control,
@@ -85,24 +84,24 @@ pub(crate) enum Rejected {
     TransactionalIdMissing,
     /// A transactional batch without a producer id.
     ProducerIdMissing,
-    /// The transaction coordinator did not confirm the batch, or could not be asked.
+    /// The transaction coordinator did not confirm the batch, or could not be reached.
     Verification(Failure),
-    /// Records without a key for a compacted topic, too large after decompression, or without a valid schema.
+    /// Some records lack a key on a compacted topic, are too large after decompression, or have no valid schema.
     InvalidRecords {
         listed: Vec<RecordError>,
         total: usize,
     },
     /// A timestamp that is too old, too far in the future, or of the wrong type.
     Timestamp(Vec<RecordError>),
-    /// The disk's reserve is used up.
+    /// The free disk space is below the reserve.
     DiskReserve,
-    /// The same on a follower without which the batch could not be committed.
+    /// The free disk space is below the reserve on a follower that is needed to commit the batch.
     FollowerDiskReserve,
-    /// An earlier batch of its producer was refused with this error and has not been retried.
+    /// An earlier batch of the same producer was refused with this error and has not been retried.
     EarlierBatchRefused(ErrorCode),
     /// The memory for decompression or compression did not become free in time.
     CodecPoolBusy,
-    /// Its schemas cannot be checked now, for this reason.
+    /// The batch's schemas cannot be checked now, for this reason.
     SchemasUnchecked(&'static str),
 }
 
@@ -151,7 +150,7 @@ pub(crate) struct BatchValidator<'a> {
     pub(crate) codecs: &'a CodecPool,
     pub(crate) allowance: &'a mut Allowance,
     pub(crate) partition: PartitionName<'a>,
-    /// Milliseconds since 1970.
+    /// The current time in milliseconds since 1970.
     pub(crate) now: i64,
 }
 
@@ -272,7 +271,7 @@ impl BatchValidator<'_> {
         demand: CodecDemand,
         job: impl Fn(CodecLimits) -> Result<T, BatchError> + Send + Sync + 'static,
     ) -> Result<Result<T, BatchError>, Rejected> {
-        // Boxed, so that the state of a request that never gets here stays small.
+        // The future is boxed, so that the state of a request that never gets here stays small.
         let ran = Box::pin(self.codecs.run(demand, self.allowance.deadline, job)).await;
         ran.map_err(|CodecPoolBusy| Rejected::CodecPoolBusy)
     }

@@ -6,7 +6,7 @@ use super::connection_slots::ConnectionSlots;
 use super::memory_budget::Budget;
 use super::request_budget::RequestBudget;
 
-/// What a node may hold for its clients' connections, by purpose.
+/// The limits on what a node holds for client connections, one for each purpose.
 pub(crate) struct ClientBudgets {
     pub(crate) requests: RequestBudget,
     pub(crate) replies: Budget,
@@ -14,14 +14,14 @@ pub(crate) struct ClientBudgets {
     pub(crate) connections: Budget,
     /// The connections themselves.
     pub(crate) connection_slots: ConnectionSlots,
-    /// Their time on the worker threads.
+    /// The connections' time on the worker threads.
     pub(crate) threads: TimeShare,
-    /// In sessions, not bytes.
+    /// The limit on share sessions, counted in sessions and not in bytes.
     pub(crate) share_sessions: Budget,
 }
 
 impl ClientBudgets {
-    /// The bytes of records in one Fetch response, apart from its first batch.
+    /// The maximum bytes of records in one Fetch response, which only the first batch may exceed.
     pub(crate) fn fetch_bytes_max(&self) -> usize {
         self.replies.total() / 4
     }

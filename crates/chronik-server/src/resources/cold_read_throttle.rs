@@ -1,10 +1,12 @@
-//! Decides when a read of old records waits (decision 0052). By default there is no rate.
+//! Decides when a cold read, which is a read of old records, has to wait (decision 0052). By default there is no rate
+//! limit.
 //!
-//! While commits are slow beside reads from the device, those reads take turns. A commit then waits behind two reads
-//! instead of all, and the device stays busy, so readers still get all the bandwidth that writers leave. Reads from the page
-//! cache never take turns. An operator's rate applies to all old reads while producers write.
+//! While commits are slow during reads from the device, those reads take turns, two at a time. A commit then waits
+//! behind two reads instead of all of them. The device stays busy, so readers still get all the bandwidth that writers
+//! leave. Reads from the page cache never take turns. A rate that the operator has set applies to all cold reads while
+//! producers write.
 //!
-//! A caller waits here before it reserves memory. Absent: which reads are old, which the log knows.
+//! A caller waits here before it reserves memory. Absent: deciding which reads are cold, which the log does.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,34 +19,35 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::pace::Pace;
 
-/// One read is verified while the device serves the other.
+/// The number of concurrent turns. With two, one read is verified while the device serves the other.
 const TURNS: usize = 2;
-/// No further read begins after this much of a turn.
+/// A turn starts no further read once it has lasted this long.
 pub(crate) const TURN: Duration = Duration::from_millis(20);
 /// A read that hangs loses its turn after this long.
 const TURN_MAX: Duration = Duration::from_millis(250);
-/// Commits between two reads that are further apart were not delayed by reads.
+/// If two reads from the device are further apart than this, slow commits between them are not attributed to reads.
 const SAMPLE_MAX: Duration = Duration::from_secs(2);
-/// Turns make commits fast again, so they go on for this long after the last slow one.
+/// How long reads keep taking turns after the last slow commit. They cannot stop at once, because the turns are what
+/// makes commits fast again.
 const CONGESTED_FOR: Duration = Duration::from_secs(30);
 /// The operator's rate applies for this long after a write.
 const QUIET: Duration = Duration::from_millis(100);
 
-/// Where the records of a read are, from the cheapest place to the most expensive.
+/// Where a read finds its records, ordered from the cheapest source to the most expensive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) enum ReadSource {
-    /// Appended a moment ago.
+    /// The records were appended a moment ago.
     #[default]
     Recent,
-    /// Evicted. Their load from the store has waited already.
+    /// The records were evicted, and loading them from the store has already been throttled.
     Loaded,
-    /// Old, and in the page cache or the store.
+    /// The records are old, and in the page cache or the store.
     Old,
-    /// Old, and only on the node's device.
+    /// The records are old, and only on the node's device.
     Device,
 }
 
-/// The turns and the rate that old reads share.
+/// The concurrency limit and the rate limit that all cold reads share.
 pub(crate) struct ColdReadThrottle {
     clock: Clock,
     disk_activity: Box<dyn Fn() -> DiskActivity + Send + Sync>,
@@ -57,19 +60,19 @@ pub(crate) struct ColdReadThrottle {
 
 #[derive(Default)]
 struct Congestion {
-    /// As of the last read from the device.
+    /// The time and the disk activity at the last read from the device.
     sample: Option<(Instant, DiskActivity)>,
     until: Instant,
 }
 
-/// Permission to read. It restricts nothing unless reads have to take turns.
+/// Permission to read. It holds a permit only if reads have to take turns.
 #[derive(Default)]
 pub(crate) struct Turn<'a> {
     held: Option<SemaphorePermit<'a>>,
 }
 
 impl Turn<'_> {
-    /// Whether others may be waiting for it.
+    /// Whether this turn holds a permit, which other reads may be waiting for.
     pub(crate) const fn is_held(&self) -> bool {
         self.held.is_some()
     }
@@ -87,7 +90,7 @@ impl Turn<'_> {
 }
 
 impl ColdReadThrottle {
-    /// `rate` is in bytes per second; `None` and 0 are no limit.
+    /// Creates the throttle. `rate` is in bytes per second; `None` and 0 mean no limit.
     pub(crate) fn new(
         clock: Clock,
         rate: Option<u64>,
@@ -110,7 +113,7 @@ impl ColdReadThrottle {
         self.pace.rate()
     }
 
-    /// A producer writes.
+    /// Records that a producer has written.
     pub(crate) fn note_write(&self, now: Instant) {
         self.written.store(now.as_nanos(), Ordering::Relaxed);
     }
@@ -124,7 +127,7 @@ impl ColdReadThrottle {
         }
     }
 
-    /// Waits until the caller may read, in the order of arrival.
+    /// Waits until the caller may read. Callers are served in the order of arrival.
     pub(crate) async fn turn(&self, source: ReadSource) -> Turn<'_> {
         if !self.restricts(source) {
             return Turn::default();
@@ -142,9 +145,9 @@ impl ColdReadThrottle {
         Turn { held: Some(permit) }
     }
 
-    /// Counts old records towards the operator's rate.
+    /// Counts the bytes of a cold read towards the operator's rate.
     pub(crate) fn spend(&self, bytes: usize) {
-        // What was read before a producer wrote is not made up for.
+        // Bytes that were read while no producer was writing do not delay later reads.
         if !self.has_rate() {
             self.pace.forgive();
         }
@@ -179,7 +182,7 @@ mod tests {
 
     use super::*;
 
-    /// With a function that counts a commit of so many milliseconds.
+    /// Returns a throttle, and a function that records a commit of the given milliseconds.
     fn throttle(rate: Option<u64>) -> (ColdReadThrottle, impl Fn(u64)) {
         let activity = Arc::new(Mutex::new(DiskActivity::default()));
         let shared = Arc::clone(&activity);
@@ -194,7 +197,7 @@ mod tests {
         )
     }
 
-    /// The milliseconds that six readers take, each with one read of `millis`.
+    /// Returns the milliseconds that six concurrent readers take, each with one read that lasts `millis`.
     async fn six_reads(throttle: &ColdReadThrottle, source: ReadSource, millis: u64) -> u128 {
         let began = tokio::time::Instant::now();
         join_all((0..6).map(|_| async {

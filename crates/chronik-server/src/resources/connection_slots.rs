@@ -2,21 +2,21 @@
 
 use super::memory_budget::Budget;
 
-/// What one open connection costs besides its frames: task, buffers and kernel structures.
+/// The memory that one open connection costs besides its frames: its task, buffers and kernel structures.
 const CONNECTION_BYTES: usize = 8 << 10;
-/// The same with TLS, which adds keys and a buffer for a partly received record.
+/// The cost of a connection with TLS, which adds keys and a buffer for a partly received record.
 const TLS_CONNECTION_BYTES: usize = 20 << 10;
 
-/// What a receive buffer is assumed to grow to.
+/// The size that a receive buffer is assumed to grow to.
 const GROWN_RECEIVE_BYTES: usize = 2 << 20;
 
 /// The pools that connections are charged to. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionSlots {
     pub(crate) regular: Budget,
-    /// For connections beyond the limit, until it is known whether they are an operator's.
+    /// The pool for connections beyond the limit, which hold it until it is known whether they belong to an operator.
     pub(crate) overflow: Budget,
-    /// Leaves a quarter of the file descriptors for the logs.
+    /// The minimum charge of a connection, chosen so that a quarter of the file descriptors is left for the logs.
     charge_min: usize,
 }
 
@@ -32,7 +32,7 @@ impl ConnectionSlots {
         }
     }
 
-    /// What one connection is charged.
+    /// Returns the bytes that one connection is charged.
     pub(crate) fn charge(&self, has_tls: bool) -> usize {
         self.charge_min.max(if has_tls {
             TLS_CONNECTION_BYTES
@@ -41,13 +41,13 @@ impl ConnectionSlots {
         })
     }
 
-    /// A connection's part of the memory for socket buffers, which is as large as the pool.
+    /// Returns one connection's share of the memory for socket buffers. That memory is as large as the regular pool.
     fn socket_share(&self) -> usize {
         self.regular.total() / (self.regular.used() / self.charge(false)).max(1)
     }
 
-    /// How much of a response may wait in the socket of a client that does not read. A paused client keeps the limit that it
-    /// had, so the first clients do not get everything.
+    /// Returns how many bytes of a response may wait in the socket of a client that does not read. A paused client
+    /// keeps the limit that it had, so the limit is capped to stop the first clients from taking all the memory.
     pub(crate) fn unsent_bytes_max(&self) -> usize {
         let bytes = self.socket_share().min(self.regular.total() / 128) / 2;
         1 << bytes.clamp(16 << 10, 4 << 20).ilog2()

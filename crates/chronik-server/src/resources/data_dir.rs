@@ -1,10 +1,9 @@
 //! The data directory: its lock and its identity.
 //!
-//! `meta.properties` is durable, file and name, before the first socket opens. A directory of
-//! another node, of Kafka itself, of a newer format or one that another process holds is refused
-//! with what to do about it. The cluster's id is there from the start where nobody else has to
-//! agree; else it comes with the formation ([`DataDir::join`]).
-//! Absent: what is in the directory besides the identity.
+//! `meta.properties` and its directory entry are durable before the first socket opens. A directory is refused, with
+//! advice on what to do, if it belongs to another node or to Kafka, has a newer format, or is locked by another
+//! process. A single node writes its cluster id at once; otherwise the id is written when the cluster forms
+//! ([`DataDir::join`]). Absent: the directory's contents other than the identity.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,11 +18,12 @@ use chronik_raft::Member;
 use chronik_types::{ClusterId, CollectBTree, DirectoryId, NodeId};
 use tokio::sync::watch;
 
-/// The disk format this build writes. A greater one is refused by name.
+/// The disk format that this build writes. A directory with a newer format is refused with an error that names the
+/// format.
 pub const DISK_FORMAT: u32 = 1;
 
 const FILE: &str = "meta.properties";
-/// What filesystems, storage servers and desktops put into a directory that is otherwise empty.
+/// The entries that filesystems, storage servers and desktops put into a directory that is otherwise empty.
 const OF_THE_SYSTEM: [&str; 7] = [
     "lost+found",
     ".snapshot",
@@ -33,50 +33,52 @@ const OF_THE_SYSTEM: [&str; 7] = [
     ".gitkeep",
     ".keep",
 ];
-/// Begins a comment with the CRC-32C of the lines before it. Earlier releases wrote none, and skip it.
+/// The prefix of a comment line with the CRC-32C of the lines before it. Earlier releases do not write this line, and
+/// ignore it.
 const CHECKSUM: &str = "#chronik.checksum=";
 const FILE_BYTES_MAX: usize = 64 * 1024;
 
-/// An open data directory, held by its lock.
+/// An open and locked data directory.
 #[derive(Debug)]
 pub(crate) struct DataDir {
-    /// Where it is.
+    /// The directory's path.
     pub(crate) path: PathBuf,
     /// This directory's own identity.
     pub(crate) directory_id: DirectoryId,
     node: NodeId,
-    /// Held while the file is written anew.
+    /// The mutex is held while `meta.properties` is rewritten.
     membership: tokio::sync::Mutex<Membership>,
     cluster_id: watch::Sender<Option<ClusterId>>,
-    /// Gone once the node has stopped.
+    /// The directory lock; `None` once the node has stopped.
     lock: Mutex<Option<Box<dyn DirLock>>>,
 }
 
-/// What a directory has agreed to.
+/// The cluster membership that a data directory has recorded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Membership {
-    /// The cluster it belongs to.
+    /// The cluster that the directory belongs to.
     pub(crate) cluster_id: Option<ClusterId>,
-    /// Who chose that cluster's id, or told of it: this very directory, where it chose itself.
+    /// The member that chose the cluster id, or from which this node learned it. That is this directory if it chose the
+    /// id itself.
     pub(crate) initiator: Option<Member>,
 }
 
 /// Why a data directory cannot be used.
 #[derive(Debug)]
 pub enum DataDirError {
-    /// Another process has it.
+    /// Another process holds the directory's lock.
     Locked(PathBuf),
-    /// It holds files but no identity.
+    /// The directory holds files but no `meta.properties`.
     Foreign(PathBuf, String),
-    /// Kafka wrote it.
+    /// The directory belongs to a Kafka broker.
     Kafka(PathBuf),
-    /// A newer Chronik wrote it.
+    /// A newer Chronik wrote the directory.
     Newer(PathBuf, u32),
-    /// Another node's.
+    /// The directory belongs to another node.
     OtherNode(PathBuf, NodeId, NodeId),
-    /// `meta.properties` cannot be understood.
+    /// `meta.properties` is missing or cannot be parsed.
     Damaged(PathBuf, String),
-    /// The operating system refused.
+    /// A system call failed.
     Io(PathBuf, &'static str, io::Error),
 }
 
@@ -132,8 +134,8 @@ impl fmt::Display for DataDirError {
 impl std::error::Error for DataDirError {}
 
 impl DataDir {
-    /// Locks the directory, making it if it is not there, and reads or writes its identity. With
-    /// `is_alone` a new one is a cluster of its own at once.
+    /// Creates the directory if necessary, locks it, and reads or writes its identity. With `is_alone`, a new directory
+    /// gets its own cluster id at once.
     pub(crate) async fn open(
         env: &Env,
         path: &Path,
@@ -204,8 +206,8 @@ impl DataDir {
         }
     }
 
-    /// Whether the directory at a path is in a cluster already. Reads only; what is wrong with it,
-    /// [`Self::open`] says.
+    /// Whether the directory at `path` already belongs to a cluster. This only reads, and leaves reporting errors to
+    /// [`Self::open`].
     pub(crate) fn is_in_cluster(env: &Env, path: &Path) -> bool {
         let file = env.disk.open(&path.join(FILE), OpenMode::Read);
         let text = file.and_then(|file| read_up_to(file.as_ref(), 0, FILE_BYTES_MAX));
@@ -215,18 +217,18 @@ impl DataDir {
         })
     }
 
-    /// Lets another node have the directory. Nothing of this one may write any more.
+    /// Releases the lock, so that another node can use the directory. This node must not write to it afterwards.
     pub(crate) fn release(&self) {
         let mut lock = self.lock.lock();
         *lock = None;
     }
 
-    /// Which cluster it belongs to, and when it comes to belong to one.
+    /// Subscribes to the directory's cluster id, which is `None` until the directory joins a cluster.
     pub(crate) fn cluster_id(&self) -> watch::Receiver<Option<ClusterId>> {
         self.cluster_id.subscribe()
     }
 
-    /// What it has agreed to.
+    /// Returns the membership that the directory has recorded.
     pub(crate) async fn membership(&self) -> Membership {
         *self.membership.lock().await
     }
@@ -240,8 +242,8 @@ impl DataDir {
         write_identity(env, &self.path, self.node, *membership, self.directory_id).await
     }
 
-    /// Makes it part of a cluster, durably, if `may` agrees to what it has agreed to before. Returns
-    /// what it belongs to now.
+    /// Durably makes the directory part of a cluster, if `may_replace` accepts its previous membership. Returns the
+    /// resulting membership.
     pub(crate) async fn join(
         &self,
         env: &Env,
@@ -270,7 +272,7 @@ async fn write_identity(
         text += &format!("cluster.id={cluster_id}\n");
     }
     text += &format!("node.id={node}\ndirectory.id={directory_id}\n");
-    // A directory that chose itself says nothing, as those of the first version.
+    // The initiator is left out if it is this directory itself, as in files of the first version.
     let chose_itself = |by: &Member| (by.node_id, by.directory_id) == (node, directory_id);
     if let Some(by) = membership.initiator.filter(|by| !chose_itself(by)) {
         text += &format!("chronik.formed.by.node={}\n", by.node_id);

@@ -1,11 +1,11 @@
 //! Free disk space: below a reserve, produce is refused, while reads and metadata continue. `lifecycle`
 //! moves the leaderships to other nodes meanwhile.
 //!
-//! The reserve is for writes that free space or finish what has begun; see [`ReserveUse`]. Markers, internal
-//! topics and metadata may use all of it.
+//! The reserve is for writes that free space or finish work in progress; see [`ReserveUse`]. Markers, internal topics
+//! and metadata may use all of it.
 //!
-//! The space that the journal will still take counts as used. Appends check the filesystem once a
-//! second, and sooner when they may have used up what was free; a node at rest checks now and then.
+//! The space that the journal will still grow by counts as used. Appends check the filesystem once a second, and sooner
+//! when they may have used up the free space. An idle node checks periodically.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,21 +18,21 @@ use chronik_io::{Env, task};
 use chronik_log::LogManager;
 use tokio::sync::Notify;
 
-/// How old the answer may be that an append relies on, in milliseconds.
+/// The maximum age of the free-space measurement that an append relies on, in milliseconds.
 const AGE_MAX_MS: i64 = 1000;
-/// The same while appends are refused, so that freed space is noticed at once.
+/// The maximum age of the measurement while appends are refused. It is short so that freed space is noticed at once.
 const AGE_MAX_WHEN_FULL_MS: i64 = 10;
-/// What an append is assumed to take at least: it may create a directory and several files.
+/// The minimum space that an append is assumed to take, because it may create a directory and several files.
 const APPEND_BYTES_MIN: u64 = 16 << 10;
-/// A batch of this size may always cross into the reserve, which then shows as a full disk.
+/// A batch of up to this size may always extend into the reserve. The disk then counts as full.
 const OVERSHOOT_BYTES_MIN: u64 = 2 << 20;
-/// How often a node asks to which nobody writes.
+/// How often the free space is checked on a node that gets no writes.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How long a caller waits for the sizes of the logs.
 const MEASURE_MAX: Duration = Duration::from_millis(500);
 const GIB: u64 = 1 << 30;
 
-/// The bytes below which produce is refused.
+/// Returns the reserve: the free bytes below which produce is refused. `set` is the configured value, if any.
 pub(crate) fn reserve_of(set: Option<u64>, space: Space) -> u64 {
     set.unwrap_or_else(|| GIB.min(space.total / 20))
 }
@@ -42,18 +42,19 @@ pub(crate) fn filling_margin(total: u64) -> u64 {
     (total / 10).min(20 * GIB)
 }
 
-/// A write that may take space from the reserve. Each leaves a part of it to the more urgent ones.
+/// A kind of write that may take space from the reserve. Each kind leaves a part of the reserve to the more urgent
+/// kinds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReserveUse {
-    /// Any follower appends records of a compacted topic, which are its only way to free that log's space.
+    /// Any follower appends records of a compacted topic, because only those records let it free that log's space.
     CompactedReplication,
     /// A leader appends tombstones to a compacted topic.
     Tombstones,
-    /// A follower that the high watermark needs appends what its leader has accepted.
+    /// A follower that the high watermark waits for appends records that its leader has accepted.
     Replication,
-    /// The same for records of a transaction, or records in front of a marker.
+    /// Like [`Self::Replication`], for records of a transaction or records that precede a marker.
     TransactionReplication,
-    /// Compaction rewrites a segment, which fits into what [`Self::Replication`] leaves.
+    /// Compaction rewrites a segment, which fits into the space that [`Self::Replication`] leaves.
     Compaction,
 }
 
@@ -71,8 +72,8 @@ impl ReserveUse {
     }
 }
 
-/// Once the reserve was used there has to be a little more: else leaders would change with every segment
-/// that retention takes.
+/// Whether the free space is below the reserve. Once it has been, an eighth of the reserve more is required, because
+/// otherwise leaders would change with every segment that retention deletes.
 fn is_used(available: u64, reserve: u64, was_used: bool) -> bool {
     let more = if was_used { reserve / 8 } else { 0 };
     available < reserve.saturating_add(more)
@@ -88,14 +89,14 @@ pub(crate) struct DiskSpace {
     path: PathBuf,
     reserve: Option<u64>,
     logs: Option<LogManager>,
-    /// Bytes above the reserve at the last check, less what was admitted since.
+    /// The bytes above the reserve at the last check, minus the bytes admitted since.
     headroom: AtomicI64,
     /// Notified when space is lacking.
     shortage: Notify,
     latest: Mutex<Option<Space>>,
     reserve_used: AtomicBool,
     changed: Notify,
-    /// When the filesystem was last asked, in wall-clock milliseconds.
+    /// When the filesystem was last checked, in wall-clock milliseconds.
     asked: AtomicI64,
     /// The size of all logs when they were last measured.
     log_bytes: AtomicU64,
@@ -120,7 +121,7 @@ impl DiskSpace {
         }
     }
 
-    /// Counts the space that the journal of these logs will still take as used.
+    /// Makes the space that the journal of these logs will still grow by count as used.
     pub(crate) fn with_journal(self, logs: LogManager) -> Self {
         let logs = Some(logs);
         Self { logs, ..self }
@@ -152,17 +153,17 @@ impl DiskSpace {
 
     /// Whether the reserve has `bytes` for a write that [`Self::admits`] has refused.
     pub(crate) fn admits_from_reserve(&self, purpose: ReserveUse, bytes: usize) -> bool {
-        // Not the cached value: nothing counts the writes since then.
+        // The cached value is not used, because the writes since it was measured are not counted.
         self.env.disk.space(&self.path).is_ok_and(|space| {
             let floor = purpose.floor(reserve_of(self.reserve, space));
             space.available >= floor.saturating_add(bytes as u64)
         })
     }
 
-    /// The bytes that rebuilds may still write. One of `size` bytes leaves as much again to the other
-    /// partitions, up to half of the reserve.
+    /// Returns the bytes that rebuilds may still write. A rebuild that has `size` bytes leaves the same amount free for
+    /// the other partitions, up to half of the reserve.
     pub(crate) fn room_for_rebuild(&self, size: u64) -> u64 {
-        // Not the cached value: a rebuild writes as fast as it can.
+        // The cached value is not used, because a rebuild writes as fast as it can.
         let space = self.env.disk.space(&self.path).ok();
         space
             .filter(|space| space.total > 0)
@@ -174,8 +175,8 @@ impl DiskSpace {
             })
     }
 
-    /// While the disk is full, the size above which an internal topic's segment is closed. The 100
-    /// partitions of the defaults then take less than half of the reserve.
+    /// While the disk is full, returns the size above which an internal topic's active segment is rolled. The 100
+    /// internal partitions of the default settings then take less than half of the reserve.
     pub(crate) fn active_segment_bytes_max(&self) -> Option<u64> {
         if !self.is_full() {
             return None;
@@ -190,7 +191,7 @@ impl DiskSpace {
             true => AGE_MAX_WHEN_FULL_MS,
             false => AGE_MAX_MS,
         };
-        // A clock that was set back asks at once, and one caller asks for all.
+        // The check is due at once if the clock was set back. Only one of the concurrent callers runs it.
         let is_due = now.saturating_sub(asked) >= age_max || now < asked;
         let order = Ordering::Relaxed;
         if is_due
@@ -203,27 +204,28 @@ impl DiskSpace {
         }
     }
 
-    /// Returns once space was lacking since the last call. For one caller, which frees what it can.
+    /// Waits until space has been lacking since the last call. Only one task may call this, and it frees what space it
+    /// can.
     pub(crate) async fn shortage(&self) {
         self.shortage.notified().await;
     }
 
-    /// Whether nothing could be written for clients when the filesystem was last asked.
+    /// Whether the free space was below the reserve at the last check, so that clients cannot write.
     pub(crate) fn is_full(&self) -> bool {
         self.reserve_used.load(Ordering::Relaxed)
     }
 
-    /// Returns once that is otherwise than at the last call. For one caller.
+    /// Waits until [`Self::is_full`] has changed since the last call. Only one task may call this.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// What the filesystem said last.
+    /// Returns the latest measurement of the filesystem.
     pub(crate) fn latest(&self) -> Option<Space> {
         *self.latest.lock()
     }
 
-    /// What records may take of this space: nothing while produce is refused.
+    /// Returns the bytes of `space` that records may use, which is 0 while produce is refused.
     pub(crate) fn usable(&self, space: Space) -> u64 {
         match self.is_full() {
             true => 0,
@@ -239,8 +241,8 @@ impl DiskSpace {
         self.usable(space) / logs.max(1) as u64
     }
 
-    /// The size of all logs. A hanging write holds its log's lock, so only one thread at a time measures
-    /// them, and the previous result stands in for a slow one.
+    /// Returns the size of all logs. A hanging write holds its log's lock, so only one thread at a time measures the
+    /// logs, and the previous result is returned if the measurement is slow.
     pub(crate) async fn log_bytes(self: &Arc<Self>) -> u64 {
         if !self.is_measuring.swap(true, Ordering::AcqRel) {
             let this = Arc::clone(self);
@@ -263,7 +265,7 @@ impl DiskSpace {
         reserve_of(self.reserve, space).saturating_add(journal)
     }
 
-    /// Asks the filesystem once.
+    /// Measures the filesystem's free space once.
     pub(crate) fn refresh(&self) {
         // Some FUSE filesystems report no size. Writes are then tried until they fail.
         let space = self.env.disk.space(&self.path).ok();
@@ -302,7 +304,7 @@ impl DiskSpace {
         *self.latest.lock() = Some(space);
     }
 
-    /// Keeps asking.
+    /// Measures the free space periodically, and never returns.
     pub(crate) async fn watch(&self) {
         let mut ticks = tokio::time::interval(INTERVAL);
         loop {

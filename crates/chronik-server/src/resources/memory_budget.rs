@@ -1,8 +1,8 @@
 //! Pools of the memory budget: everything that a client can make the node hold is charged to one.
 //!
-//! Keeps I14. A pool here serves its waiters in order, so a large reservation is not starved by small
-//! ones. Requests have a pool of their own (`request_budget`): a request that holds its bytes while
-//! it waits for memory for its response must never wait for other requests like itself.
+//! Keeps I14. A pool here serves its waiters in order, so a large reservation is not starved by small ones. Requests
+//! have a separate pool (`request_budget`), because a request holds its bytes while it waits for memory for its
+//! response, and must never wait for other requests that do the same.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ pub(crate) struct Budget {
     total: usize,
 }
 
-/// Whether anything waits for a pool. While it does, slow clients that hold memory are disconnected.
+/// Tracks whether any caller is waiting for a pool. While one is, slow clients that hold memory are disconnected.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pressure(Arc<PressureState>);
 
@@ -28,7 +28,7 @@ struct PressureState {
     began: Notify,
 }
 
-/// A caller that waits; counted until it is dropped.
+/// A guard that counts its holder as a waiter until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Waiting(Pressure);
 
@@ -48,7 +48,7 @@ impl Pressure {
         self.0.waiting.load(Ordering::SeqCst)
     }
 
-    /// Returns once something waits.
+    /// Waits until any caller is waiting for the pool.
     pub(crate) async fn until_on(&self) {
         loop {
             let began = self.0.began.notified();
@@ -66,7 +66,7 @@ impl Drop for Waiting {
     }
 }
 
-/// Bytes taken from a pool; given back when dropped.
+/// Bytes reserved from a pool, which are released when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     permit: OwnedSemaphorePermit,
@@ -82,14 +82,14 @@ impl Reservation {
         self.permit.merge(other.permit);
     }
 
-    /// Gives back what is above `bytes`.
+    /// Releases the part of the reservation above `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         let above = self.permit.num_permits().saturating_sub(bytes);
         drop(self.permit.split(above));
     }
 }
 
-/// More than the whole pool was asked for: it would be waited for in vain.
+/// The reservation is larger than the whole pool, so it could never be granted.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct TooLarge;
 
@@ -103,7 +103,7 @@ impl Budget {
         }
     }
 
-    /// Waits for `bytes`; refuses at once what could never be granted.
+    /// Waits until `bytes` can be reserved. Fails at once if they exceed the pool's size.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<Reservation, TooLarge> {
         if bytes > self.total {
             return Err(TooLarge);
@@ -119,7 +119,7 @@ impl Budget {
         })
     }
 
-    /// [`Self::reserve`], with the wait recorded so that a long one is reported.
+    /// Like [`Self::reserve`], but records the wait so that a long wait is reported.
     pub(crate) async fn reserve_reported(
         &self,
         bytes: usize,
@@ -133,20 +133,20 @@ impl Budget {
         self.reserve(bytes).await
     }
 
-    /// Takes `bytes` now or not at all. Free bytes go to the waiters first.
+    /// Reserves `bytes` if that needs no waiting. Free bytes go to the waiters first.
     pub(crate) fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         let count = u32::try_from(bytes).ok()?;
         let permit = Arc::clone(&self.pool).try_acquire_many_owned(count).ok()?;
         Some(Reservation { permit })
     }
 
-    /// [`Self::try_reserve`] for what the node can do without: it leaves half of the pool free.
+    /// Like [`Self::try_reserve`], for memory that the node can do without. Fails unless half of the pool stays free.
     pub(crate) fn try_reserve_spare(&self, bytes: usize) -> Option<Reservation> {
         let is_spare = self.used() + bytes <= self.total / 2;
         is_spare.then(|| self.try_reserve(bytes)).flatten()
     }
 
-    /// Whether anything waits for this pool.
+    /// Returns the signal that shows whether any caller is waiting for this pool.
     pub(crate) const fn pressure(&self) -> &Pressure {
         &self.pressure
     }
@@ -156,7 +156,7 @@ impl Budget {
         self.total
     }
 
-    /// Bytes taken now.
+    /// The bytes that are currently reserved.
     pub(crate) fn used(&self) -> usize {
         self.total - self.pool.available_permits().min(self.total)
     }
@@ -197,7 +197,7 @@ mod tests {
         assert!(budget.try_reserve(100).is_some());
     }
 
-    /// Polls once; whether it must wait.
+    /// Polls the future once, and returns whether it is still pending.
     async fn must_wait<F: Future>(future: &mut std::pin::Pin<Box<F>>) -> bool {
         std::future::poll_fn(|cx| std::task::Poll::Ready(future.as_mut().poll(cx).is_pending()))
             .await

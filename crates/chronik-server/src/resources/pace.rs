@@ -10,7 +10,8 @@ use chronik_types::{ByteRate, Instant};
 /// A waiter notices a new rate within this time.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// A piece may begin once the earlier ones are paid for. Unused time is not saved up.
+/// A rate limiter under which a piece of work may begin once enough time has passed to pay for the earlier pieces.
+/// Unused time is not saved up.
 #[derive(Default)]
 pub(crate) struct Pace {
     state: Mutex<ByteRate>,
@@ -23,18 +24,18 @@ impl Pace {
         self.state.lock().rate()
     }
 
-    /// A new rate forgets the debt of the old one.
+    /// Sets the rate. A changed rate clears the debt from the old rate.
     pub(crate) fn set_rate(&self, rate: Option<u64>) {
         self.state.lock().set_rate(rate);
     }
 
-    /// When the pieces so far are paid for.
+    /// Returns the time at which all pieces so far are paid for.
     pub(crate) fn paid_at(&self) -> Instant {
         self.state.lock().paid_at()
     }
 
-    /// Waits until the earlier pieces are paid for, in the order of arrival. The next turn begins once the result is
-    /// dropped.
+    /// Waits until the earlier pieces are paid for. Callers are served in the order of arrival, and the next turn
+    /// begins once the returned guard is dropped.
     pub(crate) async fn turn(&self, clock: &Clock) -> tokio::sync::MutexGuard<'_, ()> {
         struct Waiting<'a>(&'a AtomicUsize);
         impl Drop for Waiting<'_> {
@@ -62,12 +63,12 @@ impl Pace {
         self.state.lock().spend(now, bytes);
     }
 
-    /// A piece for which `spent` bytes were paid has turned out to have `actual`.
+    /// Corrects the charge for a piece that was charged `spent` bytes and turned out to have `actual` bytes.
     pub(crate) fn correct(&self, spent: u64, actual: u64) {
         self.state.lock().correct(spent, actual);
     }
 
-    /// The pieces so far count as paid for.
+    /// Clears the debt of all pieces so far.
     pub(crate) fn forgive(&self) {
         self.state.lock().forgive();
     }

@@ -1,11 +1,12 @@
-//! Limits the blocking threads that clients' reads take, so that replication, logins and the disk probe always find one.
+//! Limits the blocking threads that clients' reads take, so that replication, logins and the disk probe always find a
+//! free thread.
 
 use std::sync::Arc;
 
 use chronik_io::task;
 use tokio::sync::Semaphore;
 
-/// Half of the smallest pool.
+/// Half the size of the smallest blocking thread pool.
 const THREADS_MAX: usize = 64;
 
 /// The threads for reads on behalf of clients.
@@ -28,7 +29,8 @@ impl ReadThreads {
         }
     }
 
-    /// The thread counts until `read` returns, also if the caller has given up.
+    /// Runs `read` on a blocking thread. The thread counts against the limit until `read` returns, even if the caller
+    /// has given up.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> T + Send + 'static,

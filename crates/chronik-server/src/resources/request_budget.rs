@@ -19,10 +19,10 @@ use super::memory_budget::{Pressure, Waiting};
 /// requests leave memory free for it.
 pub(crate) const SMALL_REQUEST_BYTES: usize = 2048;
 
-/// The bytes of arrays that decoding a request of `size` bytes may allocate.
+/// Returns the maximum bytes of arrays that decoding a request of `size` bytes may allocate.
 ///
-/// A Produce is densest with one empty batch per topic: 71 bytes that decode to 112. In other APIs an
-/// element takes at most 32 times its size on the wire, and a request has a million elements at most.
+/// A Produce expands the most with one empty batch per topic: 71 bytes decode to 112. In other APIs an element takes at
+/// most 32 times its size on the wire, and a request has at most a million elements.
 pub(crate) fn decode_bytes_max(is_produce: bool, size: usize) -> usize {
     match is_produce {
         true => (size * 2).max(pending_produce_bytes(size, 0)),
@@ -31,13 +31,13 @@ pub(crate) fn decode_bytes_max(is_produce: bool, size: usize) -> usize {
     .min(128 << 20)
 }
 
-/// What a Produce of `size` bytes, whose arrays took `decoded` bytes, holds besides its frame until it
-/// is acknowledged: its response and its waits for the acks.
+/// Returns the memory that a Produce holds besides its frame until it is acknowledged, for its response and its waits
+/// for acks. `size` is the frame's size, and `decoded` the size of its decoded arrays.
 pub(crate) fn pending_produce_bytes(size: usize, decoded: usize) -> usize {
     (size / 2).max(decoded * 2) + 4096
 }
 
-/// The pool. Cheap to clone.
+/// The memory pool for requests. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestBudget(Arc<Shared>);
 
@@ -54,11 +54,11 @@ struct Shared {
 #[derive(Debug)]
 struct State {
     ledger: Ledger<oneshot::Sender<usize>>,
-    /// Keeps `sender_pressure` on.
+    /// While this guard exists, `sender_pressure` is on.
     waiting_for_senders: Option<Waiting>,
 }
 
-/// The memory of one request; given back when dropped.
+/// The memory of one request, which is released when this is dropped.
 #[derive(Debug)]
 pub(crate) struct RequestReservation {
     budget: RequestBudget,
@@ -95,7 +95,7 @@ impl RequestBudget {
         self.0.total
     }
 
-    /// Bytes taken now.
+    /// The bytes that are currently reserved.
     pub(crate) fn used(&self) -> usize {
         self.0.state.lock().ledger.used()
     }
@@ -112,14 +112,14 @@ impl RequestBudget {
 
     /// The largest frame, in bytes: Kafka's 100 MiB with the default budget.
     ///
-    /// A request is charged at most three quarters of the pool. Only one request can hold that much,
-    /// so only one at a time takes the node above its budget.
+    /// A request is charged at most three quarters of the pool, even if its frame is larger. Only one request can hold
+    /// that much, so only one at a time takes the node above its budget.
     pub(crate) fn frame_bytes_max(&self) -> usize {
         self.0.total / 24 * 25
     }
 
-    /// An empty reservation for a frame of `size` bytes, at most [`Self::frame_bytes_max`], and for
-    /// as much of `decode_bytes` as one request may have.
+    /// Returns an empty reservation for a frame of `size` bytes, and for as much of `decode_bytes` as one request may
+    /// have. `size` must not exceed [`Self::frame_bytes_max`].
     pub(crate) fn begin(
         &self,
         size: usize,
@@ -133,7 +133,7 @@ impl RequestBudget {
         let is_large = size > SMALL_REQUEST_BYTES;
         let headroom = match (is_large, is_produce) {
             (true, _) => total / 32 + need.min(total / 16),
-            // Writes that wait for a disk must leave room for the requests that diagnose it.
+            // Writes that wait for a slow disk must leave memory for the requests that diagnose that disk.
             (false, true) => total / 64,
             (false, false) => 0,
         };
@@ -157,7 +157,8 @@ impl RequestBudget {
     fn change<R>(&self, change: impl FnOnce(&mut Ledger<oneshot::Sender<usize>>) -> R) -> R {
         let mut state = self.0.state.lock();
         let result = change(&mut state.ledger);
-        // Under the lock, so that a reservation that is dropped finds either its place or its grant.
+        // The grants are sent under the lock, so that a reservation that is being dropped is either still queued or has
+        // received its grant.
         for (waiter, held) in state.ledger.grant() {
             let sent = waiter.send(held);
             sent.expect("a reservation leaves the queue before it drops its receiver");
@@ -192,8 +193,8 @@ impl RequestReservation {
         self.claim.held
     }
 
-    /// Waits until at least `bytes` are held, or the whole need. Cancel-safe: the request keeps its
-    /// place in the queue.
+    /// Waits until the request holds at least `bytes`, or all that it needs. Cancel-safe: the request keeps its
+    /// position in the queue.
     pub(crate) async fn grow_to(&mut self, bytes: usize) {
         let bytes = bytes.min(self.claim.need);
         while self.claim.held < bytes {
@@ -230,14 +231,14 @@ impl RequestReservation {
         }
     }
 
-    /// The frame has arrived: waits for the memory that decoding needs. Cancel-safe.
+    /// Called once the frame has arrived. Waits for the memory that decoding needs. Cancel-safe.
     pub(crate) async fn complete(&mut self) {
         self.grow_to(self.claim.need).await;
         self.budget.change(|ledger| ledger.complete(self.claim));
         self.is_complete = true;
     }
 
-    /// Gives back what a complete request holds above `bytes`.
+    /// Releases the memory that a complete request holds above `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         assert!(self.is_complete, "only a complete request shrinks");
         let above = self.claim.held.saturating_sub(bytes);

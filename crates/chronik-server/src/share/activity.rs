@@ -1,6 +1,7 @@
-//! What share groups have had delivered by this node since its start, and whether they lose dead letters.
+//! Each share group's delivery counts on this node since the node started, and whether the group is losing dead
+//! letters.
 //!
-//! It outlives the loaded partitions, so that an idle group that has dropped letters stays visible.
+//! The counts outlive the loaded partitions, so that an idle group that has dropped dead letters stays visible.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,33 +16,33 @@ use super::{ShareConfig, Shares, dead_letter_topic};
 
 /// Beyond this many groups, the one that has been idle longest is forgotten.
 const GROUPS_MAX: usize = 10_000;
-/// No group with a longer name has a configuration.
+/// Groups with a longer name are not tracked, because they cannot have a configuration.
 const NAME_BYTES_MAX: usize = 255;
-/// How long a group counts as dropping letters after the last one. The alert rule has the same window.
+/// How long a group counts as dropping dead letters after its last drop. The alert rule uses the same time window.
 const DROP_LASTS: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Default)]
 pub(super) struct Activities {
-    /// With the number of the group's last change.
+    /// Each group's activity, with the sequence number of its last change.
     groups: BTreeMap<String, (u64, Activity)>,
     changes: u64,
 }
 
-/// Numbers of records.
+/// The record counts of one group.
 #[derive(Clone, Default)]
 pub(super) struct Activity {
     pub(super) delivered: i64,
     pub(super) redelivered: i64,
     pub(super) letters_written: i64,
     pub(super) letters_dropped: i64,
-    /// `None` once a later letter was written.
+    /// The last drop of dead letters; `None` once a later dead letter was written.
     pub(super) last_drop: Option<Dropped>,
 }
 
 #[derive(Clone)]
 pub(super) struct Dropped {
     pub(super) topic: String,
-    /// Why the topic refused the letters, if the metadata does not show it.
+    /// Why the topic refused the dead letters, if the metadata does not show the reason.
     pub(super) refusal: Option<String>,
     pub(super) at: Instant,
 }
@@ -65,7 +66,8 @@ impl Activities {
     }
 }
 
-/// `may_describe` says whether the client may learn of a topic.
+/// Describes a group's deliveries on this node. `may_describe` returns whether the client is authorized to describe a
+/// topic.
 pub(crate) fn describe_delivery(
     shares: &Shares,
     image: &MetadataImage,

@@ -1,4 +1,4 @@
-//! Whether the metadata lets a topic take dead letters. Every node comes to the same result.
+//! Checks whether the metadata allows a topic to receive dead letters. Every node comes to the same result.
 
 use chronik_controller::MetadataImage;
 use chronik_controller::registry_topic::is_true;
@@ -12,7 +12,8 @@ pub(super) const COPY: &str = "errors.deadletterqueue.copy.record.enable";
 const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 
-/// Fails with the end of a sentence about the topic. A missing topic passes if it may be created.
+/// Checks a dead-letter topic. The error is a phrase to follow the topic's name, such as "does not exist". A missing
+/// topic passes if it may be created.
 pub(super) fn check(node: &Broker, image: &MetadataImage, name: &str) -> Result<(), String> {
     let settings = node.in_force(image).settings;
     let setting = |name| settings.value(name).map_or("", |it| it.value.trim());
@@ -33,7 +34,8 @@ pub(super) fn check(node: &Broker, image: &MetadataImage, name: &str) -> Result<
     }
 }
 
-/// The fault of a compacted topic for a group that does not copy its records.
+/// Returns an error phrase if the topic is compacted, because dead letters have no key unless the group copies its
+/// records.
 pub(super) fn needs_keys(node: &Broker, image: &MetadataImage, name: &str) -> Option<String> {
     let config = log_config(image, &node.config, &image.topic(name)?.name);
     (config.cleanup_compact)

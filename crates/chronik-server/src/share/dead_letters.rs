@@ -1,8 +1,8 @@
-//! Writes the records that a share group has given up to its dead-letter topic (KIP-1191).
+//! Writes the records that a share group has given up on to its dead-letter topic (KIP-1191).
 //!
-//! A record is archived once its letter is committed, so after a change of the leader a letter may be
-//! written twice. While the topic is unavailable the records wait, and keep their place in the window.
-//! If the configuration allows no letter, they are archived without one, as in Kafka.
+//! A record is archived once its dead letter is committed, so a dead letter may be written twice after a leader change.
+//! While the topic is unavailable, the records wait and stay in the delivery window. If the configuration allows no
+//! dead letter, the records are archived without one, as in Kafka.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,24 +26,24 @@ use crate::replica::error_code::{Failure, of_partition};
 use crate::replica::partition::{Partition, ReadRequest};
 use crate::replica::validator::{Allowance, AppendRequest};
 
-/// How the names of the headers with a schema id begin: Confluent's two, and Apicurio's.
+/// The name prefixes of the headers that carry a schema id: Confluent's two, and Apicurio's.
 const SCHEMA_HEADERS: [&str; 3] = ["__key_schema_id", "__value_schema_id", "apicurio."];
-/// The most letters in one batch.
+/// The maximum number of dead letters in one batch.
 const LETTERS_MAX: usize = 1000;
-/// The largest batch of letters, and the most that is read at a time for it.
+/// The size limit of a batch of dead letters. `READ_BYTES` limits each read of the original records.
 const BATCH_BYTES_MAX: usize = 8 << 20;
 const READ_BYTES: usize = 256 << 10;
-/// The records of a batch that is larger after decompression are not copied.
+/// The original records are not copied from a batch that is larger than this after decompression.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why letters were not written.
+/// Why dead letters were not written.
 enum Unwritten {
     /// Another attempt may succeed.
     Later(ErrorCode),
-    /// The metadata allows no letter. Like the next, it has the end of a sentence about the topic.
+    /// The metadata allows no dead letter. Here and in `Refused`, the string is a phrase to follow the topic's name.
     Misconfigured(String),
-    /// The topic did not take these letters, and will not at another attempt.
+    /// The topic refused these dead letters, and a retry would not help.
     Refused(String),
 }
 
@@ -54,7 +54,7 @@ struct Destination {
 }
 
 impl Shares {
-    /// Writes one batch of a partition's letters. Returns whether it has archived any records.
+    /// Writes one batch of a partition's dead letters. Returns whether any records were archived.
     pub(crate) async fn write_dead_letters(
         &self,
         group: &ShareGroup,
@@ -108,7 +108,7 @@ impl Shares {
         true
     }
 
-    /// Returns how many of the first letters are written.
+    /// Writes one batch from the start of `letters`, and returns how many dead letters it holds.
     async fn try_dead_letters(
         &self,
         group: &str,
@@ -140,7 +140,7 @@ impl Shares {
                 if written > 0 {
                     break;
                 }
-                // The headers still say where the record is.
+                // The original is too large to copy, but the headers still identify it.
                 original = None;
             }
             let (key, value) = original.map_or((None, None), |original| {
@@ -164,7 +164,8 @@ impl Shares {
         }
     }
 
-    /// The partition for the letters of a source partition. Creates the topic if that is enabled.
+    /// Returns the partition that receives the dead letters of a source partition. Creates the topic if auto-creation
+    /// is enabled.
     async fn destination(&self, name: &str, source: PartitionId) -> Result<Destination, Unwritten> {
         let check = |image| dead_letter_topic::check(&self.node, image, name);
         let image = self.node.image();
@@ -215,12 +216,13 @@ impl Shares {
             Some(ErrorCode::InvalidTopicException) => {
                 Err(Unwritten::Refused("has an invalid name".to_owned()))
             }
-            // For example, while too few nodes are up.
+            // Other errors are retried, because they occur, for example, while too few nodes are up.
             Some(code) => Err(Unwritten::Later(code)),
         }
     }
 
-    /// The letters that one read covers, with those of their records that the log still has.
+    /// Reads the original records. Returns the dead letters that one read covers, and the originals that the log still
+    /// has.
     async fn read_originals<'a>(
         &self,
         source: &Arc<Partition>,
@@ -308,7 +310,7 @@ impl Shares {
     }
 }
 
-/// The records at the sorted `offsets`, and the offset up to which `batches` were searched.
+/// Returns the records at the sorted `offsets`, and the offset up to which `batches` were searched.
 fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>) {
     let (mut found, mut position, mut end, mut kept) = (BTreeMap::new(), 0, 0, 0);
     for (_, header) in BatchIter::new(batches).map_while(Result::ok) {
@@ -322,7 +324,7 @@ fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>
             .into_iter()
             .flatten();
         for mut record in records.map_while(Result::ok) {
-            // A record keeps its whole decompressed batch in memory.
+            // Every record is counted, because a kept record holds its whole decompressed batch in memory.
             kept += 16 + content_bytes(&record);
             if offsets.binary_search(&record.offset).is_ok() {
                 let has_id = |key: &[u8]| {
@@ -342,7 +344,7 @@ fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>
     (end, found)
 }
 
-/// An upper bound of what the key, the value and the headers take in a batch.
+/// An upper bound on the bytes that a record's key, value and headers take in a batch.
 fn content_bytes(record: &Record) -> usize {
     let parts = record.key.iter().chain(&record.value);
     parts.map(Bytes::len).sum::<usize>() + header_bytes(&record.headers)

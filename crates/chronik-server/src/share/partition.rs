@@ -22,7 +22,7 @@ use crate::replica::error_code::of_partition;
 use crate::replica::partition::{FetchWaiter, Partition, ReadRequest};
 use crate::resources::memory_budget::{Budget, Reservation};
 
-/// What a loaded partition takes besides its window, in bytes.
+/// The memory that a loaded partition takes besides its delivery window, in bytes.
 pub(super) const OWN_BYTES: usize = 1024;
 /// A partition without requests and acquired records is unloaded after this time.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -33,12 +33,12 @@ pub(crate) struct SharePartition {
     pub(crate) log: Arc<Partition>,
     led_since: LeaderEpoch,
     owner: ShareOwner,
-    /// Members read and acquire in turn, so that no two read the same records.
+    /// The mutex makes members read and acquire one at a time, so that no two read the same records.
     reading: tokio::sync::Mutex<ReadSizes>,
     state: Mutex<State>,
 }
 
-/// What the last read found, from which the size of the next one is estimated.
+/// The sizes that the last read found, from which the size of the next read is estimated.
 struct ReadSizes {
     record_bytes: usize,
     batch_bytes: usize,
@@ -47,28 +47,28 @@ struct ReadSizes {
 struct State {
     delivery: Delivery,
     settings: DeliverySettings,
-    /// Of the last snapshot.
+    /// The sequence number of the last snapshot.
     sequence: i32,
     snapshot_at: Instant,
     /// How often a save was required although the delivery had not changed.
     checks: u64,
     /// [`Self::changes`] of the newest committed snapshot.
     saved_changes: u64,
-    /// Whether it was unloaded, or another owner has replaced it.
+    /// Whether the partition was unloaded, or another owner has replaced this one.
     is_closed: bool,
     used_at: Instant,
-    /// The node's number of acquisitions at the last one in this partition.
+    /// The node's acquisition counter at the last acquisition in this partition.
     last_turn: u64,
     next_waiter: u64,
     waiters: BTreeMap<u64, Arc<FetchWaiter>>,
     memory: Reservation,
 }
 
-/// What a fetch may still take.
+/// The records and bytes that a fetch may still acquire.
 pub(crate) struct Wanted {
     pub(crate) limit: AcquireLimit,
     pub(crate) bytes: usize,
-    /// The memory of the records that it has.
+    /// The memory reserved for the records that the fetch has already acquired.
     pub(crate) held: Option<Reservation>,
 }
 
@@ -132,7 +132,7 @@ impl SharePartition {
         !is_closed && self.log.led_since() == Some(self.led_since)
     }
 
-    /// Orders partitions by how long ago a member last acquired records of them.
+    /// Returns a number that orders partitions by when a member last acquired their records.
     pub(crate) fn last_turn(&self) -> u64 {
         self.state.lock().last_turn
     }
@@ -167,7 +167,7 @@ impl SharePartition {
         result
     }
 
-    /// Notes a request, with the group's current configuration.
+    /// Records that a request has used the partition, and applies the group's current configuration.
     pub(crate) fn touch(&self, config: &ShareConfig, now: Instant) {
         let mut state = self.state.lock();
         (state.settings, state.used_at) = (config.delivery, now);
@@ -186,14 +186,14 @@ impl SharePartition {
         })
     }
 
-    /// Returns whether the member held any records.
+    /// Releases a member's records, and returns whether it held any.
     pub(super) fn release_member(&self, shares: &Shares, member: &Str) -> bool {
         self.change(shares, |delivery, settings| {
             delivery.release_member(member, shares.node.env.clock.now(), settings) > 0
         })
     }
 
-    /// Takes back an acquisition that the member is not told of.
+    /// Undoes an acquisition that will not be sent to the member.
     pub(crate) fn cancel(&self, shares: &Shares, member: &Str, acquisition: &Acquisition) {
         self.change(shares, |delivery, _| {
             delivery.cancel(member, &acquisition.acquired)
@@ -221,7 +221,7 @@ impl SharePartition {
         self.change(shares, |delivery, _| delivery.archive(letters));
     }
 
-    /// The next snapshot, and the value for [`Self::saved`] once it is committed.
+    /// Takes the next snapshot. Also returns the value to pass to [`Self::saved`] once the snapshot is committed.
     pub(super) fn snapshot(&self, now: Instant) -> (ShareSnapshot, u64) {
         let mut state = self.state.lock();
         (state.sequence, state.snapshot_at) = (state.sequence.wrapping_add(1), now);
@@ -234,7 +234,7 @@ impl SharePartition {
         (snapshot, state.changes())
     }
 
-    /// A save shows whether the offsets were reset while the group had no members.
+    /// Forces a save, because a save reveals whether the offsets were reset while the group had no members.
     pub(crate) fn require_save(&self) {
         self.state.lock().checks += 1;
     }
@@ -244,8 +244,8 @@ impl SharePartition {
         state.saved_changes = state.saved_changes.max(changes);
     }
 
-    /// Does what time and retention bring about. Returns whether it has changes that no request has tried
-    /// to save for `pause`.
+    /// Expires record locks, skips the records that retention has deleted, and closes the partition if it is idle.
+    /// Returns whether there are changes that no request has tried to save for `pause`.
     pub(crate) fn maintain(&self, shares: &Shares, config: &ShareConfig, pause: Duration) -> bool {
         let (now, start) = (shares.node.env.clock.now(), self.log.known_start());
         self.state.lock().settings = config.delivery;
@@ -268,7 +268,7 @@ impl SharePartition {
         !is_saved && now.since(state.snapshot_at) >= pause
     }
 
-    /// Parks a fetch here and in the log, until the result is dropped.
+    /// Registers a fetch with this partition and with the log, until the returned guard is dropped.
     pub(crate) fn park(self: &Arc<Self>, waiter: &Arc<FetchWaiter>) -> impl Drop + use<> {
         struct Parked(Arc<SharePartition>, u64, u64);
         impl Drop for Parked {
@@ -285,7 +285,8 @@ impl SharePartition {
         Parked(Arc::clone(self), ticket, in_log)
     }
 
-    /// Acquires records for a member. It reads past records that are not delivered, until `deadline`.
+    /// Acquires records for a member. Records that are never delivered, such as markers and aborted records, are
+    /// skipped until `deadline`.
     pub(crate) async fn acquire(
         &self,
         shares: &Shares,
@@ -316,7 +317,7 @@ impl SharePartition {
                 return Ok(None);
             };
             let records = wanted.limit.records.min(config.delivery.locks_max);
-            // A quarter more, because a read ends before the batch that would exceed its size.
+            // The estimate is raised by a quarter, because a read ends before the batch that would exceed its size.
             let bytes = usize::try_from(records)
                 .unwrap_or(0)
                 .saturating_mul(sizes.record_bytes);
@@ -352,7 +353,7 @@ impl SharePartition {
                 .await
             {
                 Ok(read) => (read.records.into_copy(), read.aborted),
-                // Retention has deleted them meanwhile.
+                // Retention has deleted the records meanwhile.
                 Err(ErrorCode::OffsetOutOfRange) => (Bytes::new(), Vec::new()),
                 Err(code) => return Err(code),
             };
@@ -364,7 +365,7 @@ impl SharePartition {
                 let acquired = delivery.acquire(member, read, wanted.limit, clock.now(), settings);
                 if acquired.iter().any(|it| it.is_suspect(settings)) {
                     if wanted.held.is_some() {
-                        // The partition keeps its turn, so a later fetch begins here.
+                        // `last_turn` stays unchanged, so a later fetch begins with this partition.
                         delivery.cancel(member, &acquired);
                         return None;
                     }
@@ -402,7 +403,8 @@ impl State {
         self.wake();
     }
 
-    /// Adjusts the reservation to the window. A window that does not fit keeps further partitions out.
+    /// Adjusts the memory reservation to the size of the delivery window. If the window does not fit, it takes all
+    /// spare memory, so that no further partitions are loaded.
     fn charge(&mut self, budget: &Budget) {
         let bytes = OWN_BYTES + self.delivery.weight();
         let missing = bytes.saturating_sub(self.memory.bytes());
@@ -447,7 +449,7 @@ impl Wanted {
     }
 }
 
-/// The offsets of each batch, and its place in `batches`.
+/// Returns the offsets of each batch, and its byte range in `batches`.
 fn spans(batches: &[u8], aborted: &[AbortedTransaction]) -> (Vec<BatchSpan>, Vec<Range<usize>>) {
     let is_aborted = |header: &BatchHeader| {
         let mut own = aborted

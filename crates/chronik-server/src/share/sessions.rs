@@ -17,7 +17,7 @@ const PARTITION_BYTES: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Sessions {
-    /// By group and member.
+    /// The open sessions, by group and member.
     open: BTreeMap<(Str, Str), Session>,
     last_connection: u64,
 }
@@ -30,7 +30,7 @@ struct Session {
     _slot: Reservation,
 }
 
-/// A request's part in its session.
+/// The fields of a request that concern its session.
 pub(crate) struct SessionRequest<'a> {
     pub(crate) group: &'a Str,
     pub(crate) member: &'a Str,

@@ -21,19 +21,19 @@ use crate::replica::partition::{Partition, TimeQuery};
 
 /// How long a save is retried, which outlasts the election of another coordinator.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// For the first offset of a partition whose evicted records cannot be read.
+/// How long a load waits for the first offset of a partition whose evicted records cannot be read.
 const FAILING_START_MAX: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(50);
 /// The snapshots of one request are split into batches of about this size.
 const BATCH_BYTES: usize = 256 << 10;
-/// The most partitions in one load. Its batch has their whole states.
+/// The maximum number of partitions in one load, which writes their complete states in one batch.
 const LOADS_MAX: usize = 256;
 
 pub(super) type Operations = Vec<(TopicId, PartitionId, ShareOperation)>;
 
 impl Shares {
-    /// Makes this node the owner of partitions that it leads. Returns those that the group may not read;
-    /// any other that is not loaded afterwards may succeed later.
+    /// Loads a group's state for partitions that this node leads, which makes this node their owner. Returns the
+    /// partitions that the group may not read. Any other partition that is not loaded afterwards may be retried later.
     pub(crate) async fn load(
         &self,
         group: &ShareGroup,
@@ -55,7 +55,8 @@ impl Shares {
             starts.push(async move {
                 let leader_epoch = log.led_since()?;
                 let start = Box::pin(self.first_offset(log, config));
-                // The group's other partitions do not wait again for one whose reads are known to fail.
+                // A partition whose reads are known to fail gets a short timeout, so that it does not delay the group's
+                // other partitions again.
                 let start = match self.remote.has_read_problem(log) {
                     true => tokio::time::timeout(FAILING_START_MAX, start).await.ok()?,
                     false => start.await,
@@ -63,7 +64,7 @@ impl Shares {
                 Some((Arc::clone(log), leader_epoch, start?, memory))
             });
         }
-        // Each may wait for the store.
+        // The lookups run concurrently, because each may wait for the store.
         let loads: Vec<_> = stream::iter(starts).buffered(LOADS_MAX).collect().await;
         let mut loads: Vec<_> = loads.into_iter().flatten().collect();
         let mut length = LOADS_MAX;
@@ -127,7 +128,7 @@ impl Shares {
         }
     }
 
-    /// Where a group without state starts; `None` until this leader knows it.
+    /// Returns the offset at which a group without state starts, or `None` until this leader knows it.
     async fn first_offset(&self, log: &Arc<Partition>, config: &ShareConfig) -> Option<Offset> {
         let positions = log.positions(None).ok()?;
         let end = positions
@@ -151,14 +152,15 @@ impl Shares {
                 match Box::pin(self.remote.search(log, query, end?, deadline)).await {
                     Ok(found) => found.map(|(offset, ..)| offset).or(end),
                     Err(_) if log.store().is_some() => None,
-                    // A damaged segment must not keep the group from the others.
+                    // The group starts at the log start offset, so that a damaged segment does not keep it from reading
+                    // the other segments.
                     Err(_) => log.positions(None).ok().and_then(|it| it.start),
                 }
             }
         }
     }
 
-    /// Stores snapshots, and returns for each partition the code for a client.
+    /// Stores a snapshot of each partition, and returns each partition's result for the client.
     pub(crate) async fn save(
         &self,
         group: &Str,
@@ -201,7 +203,8 @@ impl Shares {
         saved
     }
 
-    /// One attempt. The result has an entry for each operation.
+    /// Sends the operations to the group's coordinator once, without a retry. The result has an entry for each
+    /// operation.
     async fn call_coordinator(
         &self,
         group: &Str,

@@ -1,6 +1,7 @@
-//! Asks the writers how far their tables are, for everything that removes records (I21).
+//! Requests the positions of tables from their writers, on behalf of everything that removes records (I21).
 //!
-//! It sends DescribeTables as the writer's principal. An older writer reports no positions, so its replicas hold all records.
+//! The requests are DescribeTables, sent as the writer's principal. A writer of an older release reports no positions,
+//! so the replicas of its topics keep all records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,19 +16,20 @@ use tokio::time::{sleep, timeout};
 
 use super::Tables;
 
-/// The writers are asked as often as the cleaner or retention may run, within these bounds.
+/// The writers are polled as often as the cleaner or retention may run, within these bounds.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(5);
-/// Half of the clients' default timeout.
+/// The longest wait for a table before a deletion, which is half of the clients' default timeout.
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(15);
-/// A client may give no timeout.
+/// The shortest time limit for the wait for a table before a deletion. It is needed because a client may send no
+/// timeout.
 const DELETION_WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// By topic, the offsets below which partitions are about to be deleted. `None` is the whole topic.
 pub(crate) type Deletions = BTreeMap<TopicId, Option<BTreeMap<PartitionId, Offset>>>;
 
 impl Tables {
-    /// Tells this node's replicas the positions of their tables, for ever.
+    /// Polls the positions of the tables and passes them to this node's replicas. Never returns.
     pub(super) async fn follow_positions(&self) {
         let node = &self.node;
         loop {
@@ -57,7 +59,8 @@ impl Tables {
         }
     }
 
-    /// Lets the tables take what a client is about to delete, within half of its timeout and the bounds.
+    /// Waits until the tables have the records that a client is about to delete. The wait is limited to half of the
+    /// client's timeout, clamped to [`DELETION_WAIT_MIN`] and [`DELETION_WAIT_MAX`].
     pub(crate) async fn catch_up(&self, mut deletions: Deletions, timeout_ms: i32) {
         let (image, clock) = (self.node.image(), &self.node.env.clock);
         deletions.retain(|id, _| {
@@ -96,7 +99,7 @@ impl Tables {
         }
     }
 
-    /// The reports of the writers that respond in time.
+    /// Requests the reports of these topics' tables, and returns those that arrive in time.
     async fn ask(&self, topics: &[&TopicImage], commit_now: bool) -> Vec<TableReport> {
         let image = self.node.image();
         let mut by_writer: BTreeMap<NodeId, Vec<Str>> = BTreeMap::new();
@@ -148,7 +151,8 @@ impl Tables {
     }
 }
 
-/// Whether a table has passed `ends`, or has everything that was committed `waited` ago.
+/// Whether a table has passed `ends`, or has every record that was already committed when the wait of length `waited`
+/// began.
 fn has_records(
     report: &TableReport,
     topic: TopicId,

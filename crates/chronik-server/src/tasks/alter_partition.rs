@@ -1,7 +1,7 @@
 //! Sends the leaders' ISR changes to the controller (AlterPartition) and returns the results.
 //!
-//! Queued proposals go together, one request at a time. An unknown outcome is reported as
-//! REQUEST_TIMED_OUT, and the leader then repeats its proposal.
+//! Queued proposals are sent together, one request at a time. An unknown outcome is reported as REQUEST_TIMED_OUT, and
+//! the leader then repeats its proposal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Lets every partition review its removal offset at intervals (decision 0032), and keeps the times since
-//! which brokers are down.
+//! Makes every partition review its removal offset periodically (decision 0032), and tracks since when each broker has
+//! been down.
 //!
-//! Those times are in the file `brokers-down`, so that restarts and leader changes do not prolong the wait
-//! for an absent replica. It is never synced: a wrong time only shortens or prolongs that wait.
+//! Those times are stored in the file `brokers-down`, so that restarts and leader changes do not prolong the wait for
+//! an absent replica. The file is never synced, because a wrong time only shortens or prolongs that wait.
 //!
 //! ```text
 //! 1                                    the format's version
@@ -30,7 +30,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(15);
 
-/// Since when each broker has been down in a broker epoch, by the wall clock in ms.
+/// For each broker and broker epoch, the wall-clock time in milliseconds since which the broker has been down.
 type DownSince = BTreeMap<(NodeId, BrokerEpoch), i64>;
 
 /// Runs until it is aborted.
@@ -42,11 +42,11 @@ pub(crate) async fn run(node: Arc<Broker>) {
         let backoff = node.replicas.logs().upkeep().cleaner_backoff;
         tokio::time::sleep(backoff.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
         let image = node.image();
-        // Until it has this process, the image may be of the past.
+        // The image may be outdated until it contains this process's registration.
         if node.replicas.broker_epoch(&image).is_none() {
             continue;
         }
-        // While the clock may be far off, the stored times stay and only the monotonic clock counts.
+        // While the wall clock is not trusted, the stored times stay unchanged and only the monotonic clock counts.
         let now = node.env.clock.trusted_wall().map(Timestamp::as_millis);
         let fenced = image.brokers().filter(|broker| !broker.is_active());
         let current =

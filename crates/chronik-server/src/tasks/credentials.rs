@@ -93,7 +93,7 @@ async fn revoke_sessions(node: &Broker) {
     }
 }
 
-/// Every node does this; usually only the first one finds an expired token.
+/// Removes expired delegation tokens. Every node runs this, and usually only the first to check finds an expired token.
 async fn remove_expired_tokens(node: &Broker) {
     let Some(config) = &node.config.sasl.tokens else {
         return;

@@ -1,7 +1,8 @@
-//! On the controller: collects the log ends of partitions whose ISR is empty, and has their leaders elected.
+//! On the controller: collects the log end offsets of partitions whose ISR is empty, and requests the election of their
+//! leaders.
 //!
-//! Keeps I12: a replica that is down or silent delays an election by [`REPLICA_WAIT`] and one request.
-//! Absent: the choice (`chronik-controller`).
+//! Keeps I12: a replica that is down or does not respond delays an election by at most [`REPLICA_WAIT`] and one
+//! request. Absent: choosing the leader (`chronik-controller`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,10 +17,10 @@ use crate::broker::{Broker, log_tails};
 /// How long an election waits for replicas that may be starting too.
 const REPLICA_WAIT: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(100);
-/// Partitions in one request, whose records must fit one entry of the metadata log.
+/// The maximum number of partitions in one request, whose records must fit into one entry of the metadata log.
 const ELECTIONS_MAX: usize = 2000;
 
-/// Runs for ever. Has a timer only while an election is pending.
+/// Runs for ever. A timer runs only while an election is pending.
 pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode) {
     let (mut images, mut leadership) = (raft.image(), raft.leadership());
     let key = |election: &PendingElection| (election.topic, election.partition);

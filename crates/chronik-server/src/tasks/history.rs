@@ -9,7 +9,7 @@ use crate::telemetry::history::{GroupTotals, TrafficCounters};
 
 const GROUPS_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Runs until it is aborted.
+/// Samples the node's traffic until the task is aborted.
 pub(crate) async fn sample_traffic(node: Arc<Broker>) {
     let clock = &node.env.clock;
     loop {
@@ -22,7 +22,7 @@ pub(crate) async fn sample_traffic(node: Arc<Broker>) {
     }
 }
 
-/// Runs until it is aborted.
+/// Samples the groups' lag until the task is aborted.
 pub(crate) async fn sample_groups(node: Arc<Broker>) {
     let clock = &node.env.clock;
     loop {

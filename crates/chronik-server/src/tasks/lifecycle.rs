@@ -1,16 +1,17 @@
-//! The broker's life: form the cluster if there is none, register, catch up, unfence, stay, leave.
+//! The broker's lifecycle: it forms the cluster if there is none, registers, catches up with the metadata log, is
+//! unfenced, serves, and shuts down.
 //!
 //! ```text
-//! Joining ─(a leader answers CreateCluster)─► Registering ─(registered at index i)─► CatchingUp
+//! Joining ─(CreateCluster succeeds)─► Registering ─(registered at index i)─► CatchingUp
 //!   CatchingUp ─(own image ≥ i)─► unfence ─► Ready ─(heartbeats)─► hand over ─► gone
-//!   any failure ─► again after a pause        fenced for a silence ─► unfence
+//!   any failure ─► retry after a pause        fenced for missed heartbeats ─► unfence
 //!   registered, and then replaced or removed ─► the process ends
 //!   refused as a duplicate for too long ─► the process ends
 //! ```
 //!
-//! A process has one life as a broker: a place that another one has, it never takes back.
-//! Runs beside everything else: no stage of start-up waits for it. Each step is idempotent and
-//! retried through leader changes. A line in the log claims a step only once it is applied.
+//! A process has only one broker epoch: once another process has taken over its registration, it never registers again.
+//! This task runs concurrently with the rest of start-up, and no stage waits for it. Each step is idempotent and is
+//! retried across leader changes. A step is logged only once it has been applied.
 
 mod heartbeats;
 mod previous_run;
@@ -46,7 +47,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const DELAY_WARNING: Duration = Duration::from_secs(10);
 /// A change of the disk's status that woke no waiter is reported after this time.
 const STATUS_CHECK: Duration = Duration::from_secs(2);
-/// For handing over at a stop.
+/// The time limit for handing over leaderships during a shutdown.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
 /// Why a step must be tried again.
@@ -64,7 +65,7 @@ impl std::fmt::Display for Failed {
     }
 }
 
-/// Runs for ever: brings the broker to serve, then keeps it in the cluster.
+/// Starts the broker, then keeps it in the cluster. Never returns.
 pub(crate) async fn run(
     node: Arc<Broker>,
     previous: Arc<PreviousRun>,
@@ -82,7 +83,8 @@ pub(crate) async fn run(
     tokio::join!(heartbeats::run(&node, raft, sessions, report), serve);
 }
 
-/// Returns once the broker is registered and unfenced, with the topics that wait for more brokers.
+/// Waits until the broker is registered and unfenced. Returns its broker epoch, and the startup topics that wait for
+/// more brokers.
 async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<CreatableTopic>) {
     let (mut pause, mut told) = (RETRY_MIN, None);
     let mut duplicate = Duplicate::new(node.env.clone(), node.config.registration_timeout);
@@ -97,11 +99,11 @@ async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<Creat
         duplicate.note(is_duplicate).await;
         match tried {
             Ok(started) => return started,
-            // The controller knows another life of this broker, or none.
+            // The controller has a different broker epoch for this broker, or none.
             Err(Failed::Answer(error)) if error.code == ErrorCode::StaleBrokerEpoch => {
                 end_as_replaced(&node.env.exit).await
             }
-            // The same refusal again is no news.
+            // A repeated refusal is not logged again.
             Err(Failed::Answer(error)) if told == Some(error.code) => {}
             Err(Failed::Answer(error)) if error.code == ErrorCode::DuplicateBrokerRegistration => {
                 told = Some(error.code);
@@ -127,7 +129,7 @@ async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<Creat
     }
 }
 
-/// What everything waits for at a start, once it is there.
+/// Waits for the cluster id and the quorum's leader, on which the rest of start-up depends, and logs each.
 async fn log_first_steps(node: &Broker) {
     node.health.enter(Stage::Joining);
     let cluster_id = formed(node).await;
@@ -154,7 +156,7 @@ async fn attempt(
     Ok((broker_epoch, postponed))
 }
 
-/// Registers, and waits until this node knows of it.
+/// Registers the broker, and waits until this node has applied the registration.
 async fn begin(node: &Broker, previous: &PreviousRun) -> Result<BrokerEpoch, Failed> {
     node.health.enter(Stage::Joining);
     let cluster_id = formed(node).await;
@@ -162,15 +164,16 @@ async fn begin(node: &Broker, previous: &PreviousRun) -> Result<BrokerEpoch, Fai
     node.health.enter(Stage::Registering);
     let (index, broker_epoch) = register(node, previous, cluster_id).await?;
     tracing::info!(event = "registered", node_id = %node.config.node_id, incarnation = %broker_epoch, index = %index, "broker registered with a new broker epoch");
-    // At once: the metadata log does not come any more if another process replaces this one now.
+    // The broker epoch is published before the wait, because this node stops receiving the metadata log if another
+    // process replaces it now.
     node.broker_epoch.send_replace(Some(broker_epoch));
     node.health.enter(Stage::CatchingUp);
     node.published(index).await;
     Ok(broker_epoch)
 }
 
-/// Asks to be unfenced after missed heartbeats, unless the disk still hangs, and reports a full disk.
-/// Ends the process if another one has replaced it.
+/// Requests to be unfenced after missed heartbeats, unless the disk still hangs, and reports a full disk. Ends the
+/// process if another process has replaced it.
 async fn keep_status(
     node: &Broker,
     broker_epoch: BrokerEpoch,
@@ -218,8 +221,8 @@ fn has_others(image: &MetadataImage, me: NodeId) -> bool {
     others.any(BrokerRegistration::is_active)
 }
 
-/// What the cluster does not know yet about this node's disk. A lone node does not write that it is
-/// full: nobody would take over.
+/// Returns the change of this node's disk status that the metadata does not show yet. The only active broker does not
+/// report a full disk, because no other broker could take over.
 fn disk_status_change(node: &Broker, image: &MetadataImage) -> Option<WantedStatus> {
     let me = node.config.node_id;
     let known = image.broker(me)?.disk_full;
@@ -230,10 +233,10 @@ fn disk_status_change(node: &Broker, image: &MetadataImage) -> Option<WantedStat
     }
 }
 
-/// Hands over what this broker leads, partitions and the metadata log, if there is somebody to take
-/// it. Nothing acknowledged depends on it, so it gives up soon.
+/// Hands over the leadership of this broker's partitions and of the metadata log, if another broker can take it. This
+/// gives up after [`LEAVE_MAX`], because no acknowledged write depends on it.
 pub(crate) async fn leave(node: &Broker, raft: &RaftNode) {
-    // The published image may not have the other brokers yet.
+    // Raft's image is used, because the published image may not have the other brokers yet.
     let (image, me) = (Arc::clone(&raft.image().borrow()), node.config.node_id);
     let others: Vec<NodeId> = image
         .brokers()
@@ -256,13 +259,13 @@ pub(crate) async fn leave(node: &Broker, raft: &RaftNode) {
         let successors = Successors::new(raft.clone(), node.assessment.subscribe());
         if let Some(successor) = successors.best(|voter| others.contains(&voter.member.node_id)) {
             raft.transfer_leadership(successor).await;
-            // An error says that Raft has ended.
+            // An error means that Raft has stopped.
             let _ = leadership.wait_for(|now| !now.is_local).await;
         }
     };
     let left = async {
         left.await;
-        // Nobody need wait for the end of its session.
+        // The broker fences itself, so that the cluster does not have to wait for its session to expire.
         if let Err(failed) = set_status(node, broker_epoch, WantedStatus::Fenced).await {
             tracing::debug!(
                 event = "not_signed_off",
@@ -302,7 +305,7 @@ async fn submit<R: TypedRequest>(
     if let Ok(answer) = tokio::time::timeout(ANSWER_MAX, answer).await {
         return answer.map_err(Failed::Controller);
     }
-    // Perhaps the connection is dead. A broker that is registered learns that from its heartbeats.
+    // The connection may be dead, so it is closed. Only a registered broker would detect that through its heartbeats.
     let leader = node.controller.current_leader();
     if let Some(leader) = leader.filter(|leader| *leader != node.config.node_id) {
         node.peers.hang_up(leader, peer::Channel::Control);
@@ -317,12 +320,12 @@ async fn formed(node: &Broker) -> ClusterId {
     let formed = known.wait_for(Option::is_some).await.map(|id| *id);
     match formed {
         Ok(Some(cluster_id)) => cluster_id,
-        // The sender lives in what `node` holds.
+        // This cannot happen, because `node` keeps the sender alive.
         Ok(None) | Err(_) => std::future::pending().await,
     }
 }
 
-/// The first decision of a new cluster; repeating it changes nothing.
+/// Sends CreateCluster, the first request of a new cluster. Repeating it changes nothing.
 async fn form(node: &Broker, cluster_id: ClusterId) -> Result<(), Failed> {
     if node.image().cluster_id() == Some(cluster_id) {
         return Ok(());
@@ -338,10 +341,9 @@ async fn form(node: &Broker, cluster_id: ClusterId) -> Result<(), Failed> {
     Ok(())
 }
 
-/// The node's own `min.insync.replicas` becomes the cluster's where that has none: what leaders
-/// acknowledge and whom the controller elects must rest on the same number. A refusal is final, and
-/// a node without a share in this serves all the same. A number that the cluster has stays, and a node
-/// that was given another one says so.
+/// Makes the node's own `min.insync.replicas` the cluster default if the cluster has none, because leaders'
+/// acknowledgements and the controller's elections must use the same value. A refusal is not retried, and the node
+/// serves anyway. An existing cluster default is kept, and a node with a different setting logs a warning.
 async fn share_min_isr(node: &Broker) -> Result<(), Failed> {
     const NAME: &str = "min.insync.replicas";
     let own = node.config.given(NAME).filter(|text| !text.is_empty());

@@ -12,7 +12,7 @@ use chronik_types::{LinkFailure, NodeId};
 use crate::broker::Broker;
 use crate::metadata::broker_sessions::BrokerSessions;
 
-/// Between two attempts: a process that starts again may listen by then.
+/// The pause between two connection attempts. A restarting process may be listening again by then.
 const AGAIN: Duration = Duration::from_millis(30);
 const ATTEMPTS: u32 = 6;
 /// After this many refused connections in a row, the process counts as ended.

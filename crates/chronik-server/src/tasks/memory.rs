@@ -1,4 +1,4 @@
-//! Gives back memory that no client needs any more.
+//! Releases memory that no client needs any more.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -33,7 +33,7 @@ pub(crate) async fn publish(
         let update = tokio::select! {
             biased;
             _ = retry.tick(), if replicas.has_pending_durability() => {
-                // In this task, so that it cannot overlap with a metadata change.
+                // The retry runs in this task, so that it cannot overlap with a metadata change.
                 let published = Arc::clone(&image.borrow());
                 replicas.apply_configs(&published).await;
                 retry.reset();

@@ -1,6 +1,6 @@
-//! Drives cluster operations on the active controller: asks it for the next step of the planned moves
-//! whenever the metadata changes, plans again for replicas left on draining nodes, and starts automatic
-//! rebalances. No timer runs while there is nothing to do.
+//! Drives cluster operations on the active controller: requests the next step of the planned moves whenever the
+//! metadata changes, plans again for replicas left on draining nodes, and starts automatic rebalances. No timer runs
+//! while there is nothing to do.
 
 mod auto_rebalance;
 
@@ -18,9 +18,9 @@ use crate::broker::Broker;
 
 /// A pending step is tried again after this time even if the metadata has not changed.
 const STEP_RETRY: Duration = Duration::from_millis(250);
-/// Between two attempts to plan.
+/// The pause between two attempts to plan moves.
 const PLAN_RETRY: Duration = Duration::from_secs(2);
-/// For an operation that this task submits.
+/// The timeout of an operation that this task submits.
 const OPERATION_TIMEOUT_MS: i32 = 10_000;
 
 /// Runs for ever.
@@ -49,7 +49,7 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// The image, if this node is the controller of a cluster that has operations.
+    /// Returns the image, if this node is the active controller and the cluster's feature level supports operations.
     fn controlled(&mut self) -> Option<Arc<MetadataImage>> {
         let image = Arc::clone(&self.images.borrow_and_update());
         let is_local = self.leadership.borrow_and_update().is_local;
@@ -118,7 +118,7 @@ async fn continue_drains(mut watch: Watch<'_>) {
             continue;
         };
         if image.has_unplanned_drain() {
-            // DescribeOperations reports what still cannot be placed.
+            // The result is ignored, because DescribeOperations reports the replicas that still cannot be placed.
             node.operate(Operation::ContinueDrains, false, OPERATION_TIMEOUT_MS)
                 .await;
         }

@@ -1,9 +1,9 @@
-//! What the cluster does for its partitions by itself: leaderships go back to preferred replicas, and
-//! topics of coordinators get the replicas that they lack.
+//! Automatic maintenance of partitions: leaderships move back to the preferred replicas, and the coordinators' topics
+//! get the replicas that they lack.
 //!
-//! The node that leads the metadata log asks its controller; every decision is small, so it asks again
-//! until nothing is left, and after an addition of replicas when the image has changed: a new one in sync
-//! makes room for the next. Absent: the rules, which are the controller's.
+//! The node that leads the metadata log sends the requests to its controller. Each request makes only a small change,
+//! so it is repeated until nothing is left. A request to add replicas is repeated when the image changes, because the
+//! next replica can be added once the previous one is in sync. Absent: the rules, which are in the controller.
 
 use std::sync::Arc;
 
@@ -29,10 +29,11 @@ pub(crate) async fn run(node: Arc<Broker>, health: Arc<ClusterHealth>, raft: Raf
     );
 }
 
-/// For how many intervals of the leader balance a broker that has dropped out twice must be stable.
+/// For how many leader balance intervals a broker that has dropped out twice must be stable before it gets its
+/// leaderships back.
 const STABLE_INTERVALS: u32 = 3;
 
-/// Gives leaderships back to the replicas that are to have them.
+/// Periodically moves leaderships back to the preferred replicas.
 async fn balance(node: &Broker, health: &ClusterHealth, raft: &RaftNode) {
     let (clock, interval) = (&node.env.clock, node.config.leader_balance_interval);
     if !node.config.leader_balance {
@@ -59,7 +60,7 @@ async fn balance(node: &Broker, health: &ClusterHealth, raft: &RaftNode) {
                     }
                     balanced.are_more
                 }
-                // Whoever leads now has a timer of its own.
+                // If the quorum's leader has changed, the new leader runs its own timer.
                 Ok(_) | Err(_) => false,
             };
         }
@@ -106,7 +107,7 @@ async fn raise(node: &Broker, raft: &RaftNode, topic: &str, factor: i16) {
             changed = leadership.changed() => changed,
         };
         if changed.is_err() {
-            // The node is ending.
+            // The node is shutting down.
             std::future::pending::<()>().await;
         }
     }
@@ -114,7 +115,7 @@ async fn raise(node: &Broker, raft: &RaftNode, topic: &str, factor: i16) {
 
 fn lacks_replicas(image: &MetadataImage, topic: &str, factor: usize) -> bool {
     let wanted = factor.min(image.brokers_for_replicas().count());
-    // Another registry's `_schemas` keeps the replicas that it was given.
+    // A `_schemas` topic that belongs to another registry keeps its replication factor.
     let topic = match topic {
         registry_topic::TOPIC => image.registry_topic(),
         _ => image.topic(topic),

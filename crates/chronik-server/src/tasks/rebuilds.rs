@@ -1,7 +1,7 @@
-//! Lets the rebuilds of a node take turns, so that they do not fill its volume (decision 0032).
+//! Schedules the rebuilds of a node in turns, so that they do not fill its volume (decision 0032).
 //!
-//! A stale replica sets its log aside at once, which takes no space, and then waits for its turn to fetch.
-//! The new log is assumed to get as large as the old one. The rebuilds with the least left to write go first.
+//! A stale replica moves its old log away at once, which takes no space, and then waits for its turn to fetch. The new
+//! log is assumed to get as large as the old one. The rebuilds with the least left to write go first.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -34,17 +34,18 @@ struct Rebuild {
 struct Demand {
     old: u64,
     new: u64,
-    /// The last records that it had no room for.
+    /// The size of the last records that the rebuild dropped for lack of disk space.
     refused: u64,
 }
 
 impl Demand {
-    /// What it needs in order to go on.
+    /// The free bytes that the rebuild needs in order to continue.
     fn needed(self) -> u64 {
         self.old.saturating_sub(self.new).max(self.refused)
     }
 
-    /// What it may still write. A new log that has outgrown the old one is assumed to double.
+    /// The bytes that the rebuild is still expected to write. A new log that has outgrown the old one is assumed to
+    /// double.
     fn expected(self) -> u64 {
         if self.new < self.old {
             self.needed()
@@ -53,13 +54,14 @@ impl Demand {
         }
     }
 
-    /// Among those that have outgrown their old logs, the largest keeps its turn.
+    /// The sort key of the queue. Among the rebuilds that have outgrown their old logs, the largest comes first and so
+    /// keeps its turn.
     const fn rank(self) -> (u64, Reverse<u64>) {
         (self.old.saturating_sub(self.new), Reverse(self.new))
     }
 }
 
-/// No rebuild can go on.
+/// A period in which no rebuild has enough disk space to continue.
 struct Shortage {
     since: Instant,
     room: u64,
@@ -92,7 +94,7 @@ pub(crate) async fn run(node: Arc<Broker>) {
 }
 
 impl Turns {
-    /// Adds the replicas that have asked for a turn, and removes those that need none any more.
+    /// Adds the replicas that have requested a turn, and removes those that no longer need one.
     fn update(&mut self, node: &Broker) {
         for key in node.replicas.replication().rebuilds.take() {
             if let Ok(partition) = node.replicas.get(key.0, key.1) {
@@ -112,7 +114,7 @@ impl Turns {
             if !stays {
                 rebuild.partition.set_rebuild_turn(false);
             }
-            // An operator may delete an old log to make room.
+            // The size is measured again during a shortage, because an operator may delete an old log to free space.
             if stays && (rebuild.old_log.is_none() || self.shortage.is_some()) {
                 rebuild.old_log = Some(rebuild.partition.old_log_size());
             }
@@ -156,8 +158,8 @@ impl Turns {
     }
 }
 
-/// How many rebuilds of the queue may run. Several need room for twice what is expected of them: if all of
-/// them turned out larger, none might be able to end.
+/// Returns how many rebuilds at the front of the queue may run. Several rebuilds run together only with free space for
+/// twice their expected size, because if all of them turned out larger, none might be able to finish.
 fn admitted(queue: impl Iterator<Item = Demand>, room: impl Fn(Demand) -> u64) -> usize {
     let mut total = 0;
     let first = queue.take(CONCURRENT_MAX).enumerate();

@@ -1,8 +1,8 @@
 //! Repairs corrupt ranges of this node's logs with batches from other replicas, or else from the store (decision 0016).
 //!
-//! A leader that finds damage also hands over its leadership, once. Keeps I1: nothing is deleted, and
-//! a range that none of them can supply stays as it is and is tried again.
-//! Absent: finding damage, which reads and the scrub do.
+//! A leader that finds damage also hands over its leadership, once. Keeps I1: nothing is deleted, and a range that
+//! neither a replica nor the store can supply stays as it is and is retried. Absent: finding damage, which reads and
+//! the scrub do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,19 +29,21 @@ const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
 /// whole segment, and the rest of the range is then scanned again.
 const PIECE_BYTES: usize = 32 << 20;
 
-/// What was done for a damaged partition since it was last intact.
+/// The repair state of a damaged partition since it was last intact.
 #[derive(Default)]
 struct Episode {
-    /// Only this epoch is given up, so that replicas that are all damaged do not take turns for ever.
+    /// The only leader epoch in which this node resigns, so that replicas that are all damaged do not pass the
+    /// leadership around for ever.
     resigned_in: Option<LeaderEpoch>,
     /// The reason that was last logged for each range.
     failures: BTreeMap<Offset, String>,
 }
 
-/// One attempt at all corrupt ranges.
+/// One attempt to repair all corrupt ranges.
 struct Round<'a> {
     node: &'a Services,
-    /// A store that hangs delays the other repairs only once.
+    /// Why the store failed in this round. It is then not tried again, so a hanging store delays the other repairs only
+    /// once.
     store_failure: Option<String>,
 }
 
@@ -54,7 +56,7 @@ enum Failure {
     Other(String),
 }
 
-/// Runs until it is aborted. Has a timer only while something is corrupt.
+/// Runs until it is aborted. A timer runs only while a log is corrupt.
 pub(crate) async fn run(node: Arc<Services>) {
     let logs = node.replicas.logs();
     let mut episodes: BTreeMap<TopicIdPartition, Episode> = BTreeMap::new();
@@ -143,7 +145,8 @@ async fn repair_range(
     }
 }
 
-/// Returns up to where the range is repaired; `None` if the store lacks its start.
+/// Repairs a piece of the range from the store. Returns the offset up to which the range is repaired, or `None` if the
+/// store lacks the range's start.
 async fn repair_from_store(
     round: &mut Round<'_>,
     partition: &Partition,
@@ -189,8 +192,8 @@ async fn repair_from_store(
     }
 }
 
-/// Requests the range up to `end` from the other replicas. Returns the one that supplied its start, and
-/// up to where.
+/// Requests the range up to `end` from the other replicas. Returns the replica that supplied its start, and the offset
+/// up to which it is repaired.
 async fn repair_piece(
     node: &Broker,
     partition: &Partition,
@@ -208,12 +211,12 @@ async fn repair_piece(
         let reason = "a repair needs chronik.version 2; finalise the upgrade";
         return Err(match others.iter().any(is_complete) {
             true => Failure::Other(reason.to_owned()),
-            // A coordinator waits for a range that is not lost.
+            // The range is reported as lost, because a coordinator would otherwise keep waiting for it.
             false => Failure::Lost(reason),
         });
     }
-    // The epoch after the range comes second, because the other replica may not have that far. It helps
-    // if recovery rebuilt the epochs without the corrupt batches.
+    // The second request uses the offset after the range as its witness. It comes second because the other replica may
+    // not have that offset. It helps if recovery rebuilt the leader epochs without the corrupt batches.
     let requests = [Offset::new(end.get() - 1), end].map(|offset| RangeFetch {
         partition: key,
         offsets: damage.offsets.start..end,
@@ -223,7 +226,8 @@ async fn repair_piece(
     let mut failure = Failure::Lost("no other replica has the range intact");
     for (other, request) in attempts(&others, &requests, is_complete) {
         let fetch = |request| fetch(node, partition, other, request);
-        // The removal offset never passes a complete replica, so two of those need no comparison.
+        // The removal offset never passes a replica that has all committed records, so two such replicas need not
+        // compare their compaction state.
         let compacted = match is_complete(&other) && is_complete(&node.config.node_id) {
             true => Compacted::MIXES_WITH_ANY,
             false => partition.compacted(),
@@ -253,8 +257,8 @@ async fn repair_piece(
     Err(failure)
 }
 
-/// Every request goes to the replicas with all committed records before any goes to another replica:
-/// if this log's epochs are wrong, that one may match them with records that were never committed.
+/// Orders the attempts so that the replicas with all committed records get every request before any other replica gets
+/// one. If this log's epochs are wrong, another replica might match them with records that were never committed.
 fn attempts<'a, R>(
     others: &[NodeId],
     requests: &'a [R],

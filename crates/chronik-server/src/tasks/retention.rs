@@ -1,7 +1,7 @@
-//! Retention: every partition is looked at now and then, and what is too old or too much goes.
-//! Producer ids expire the same way.
+//! Retention: checks every partition periodically, and deletes the segments that exceed its time or size limit.
+//! Producer ids expire in the same way.
 //!
-//! Absent: what exactly may go, which is the log's (`chronik-log`).
+//! Absent: deciding which segments may be deleted, which the log does (`chronik-log`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use chronik_controller::MetadataImage;
 use crate::broker::Broker;
 use crate::replica::partition::Partition;
 
-/// When a node looks first, at the latest; as Kafka, which leaves a start to what is urgent.
+/// The longest delay before the first check. As in Kafka, the delay leaves start-up to more urgent work.
 const FIRST_MAX: Duration = Duration::from_secs(30);
 
-/// The pause after a pass that a lack of disk space caused.
+/// The pause after a pass that was triggered by a lack of disk space.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The longest pause between two checks for evicted segments.
@@ -36,7 +36,7 @@ pub(crate) async fn expire_producers(node: &Broker) {
     }
 }
 
-/// Deletes what the topics' retention does not keep: now and then, and when disk space is lacking.
+/// Deletes the segments that are past their topics' retention, both periodically and when disk space is lacking.
 pub(crate) async fn run(node: &Broker) {
     let interval = node.config.retention_check_interval;
     let mut ticks = tokio::time::interval(interval);
@@ -54,8 +54,8 @@ pub(crate) async fn run(node: &Broker) {
     }
 }
 
-/// Frees the segments of tiered partitions soon after their leaders have evicted them. It makes no request, so a store
-/// that hangs does not hold it up.
+/// Deletes the segments of tiered partitions soon after their leaders have evicted them. This sends no request to the
+/// store, so a hanging store does not hold it up.
 pub(crate) async fn free_evicted(node: Arc<Broker>) {
     let pause = (node.config.upload_interval / 4).min(EVICTED_PAUSE_MAX);
     let mut images = node.image.clone();
@@ -78,7 +78,8 @@ async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>) {
         }
         tokio::task::coop::consume_budget().await;
     }
-    // One checkpoint for all of them; without it what goes unwritten to would stay for ever.
+    // One checkpoint covers all waiting partitions. Without it, a partition that gets no more writes would keep its
+    // segments for ever.
     if !waiting.is_empty() && node.replicas.checkpoint(&waiting).await.is_ok() {
         for partition in waiting {
             apply(node, &partition).await;
@@ -86,7 +87,7 @@ async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>) {
     }
 }
 
-/// Whether more is to go after a checkpoint.
+/// Applies retention to a partition. Returns whether more can be deleted after a checkpoint.
 async fn apply(node: &Broker, partition: &Partition) -> bool {
     // Without a trusted clock no record is too old; retention by size still applies.
     let now = node.env.clock.trusted_wall().unwrap_or_default();

@@ -1,7 +1,7 @@
 //! The scrub: one task that verifies all segments and indexes of the node at a limited rate.
 //!
-//! Segments that a read, a compaction or the start suspects come first, also while the periodic scrub
-//! is off. Absent: the checks (`chronik-log`), and repairs (`repair`).
+//! Segments that a read, a compaction or start-up suspects of damage come first, even while the periodic scrub is off.
+//! Absent: the checks (`chronik-log`), and repairs (`repair`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,18 +13,18 @@ use chronik_types::Offset;
 use crate::broker::Broker;
 use crate::telemetry::health::Stage;
 
-/// When the first pass begins at the latest, after the node is ready.
+/// The longest delay between the node becoming ready and the first pass.
 const FIRST_PASS_MAX: Duration = Duration::from_secs(15);
-/// The default rate is raised so that a pass takes no longer.
+/// The default rate is raised if a pass would otherwise take longer than this.
 const PASS_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The least rate for a suspected segment, because reads are slow until its index is rebuilt.
+/// The minimum rate for a suspected segment. It is high because reads are slow until the segment's index is rebuilt.
 const SUSPECTED_BYTES_PER_SECOND: u64 = 64 << 20;
-/// What opening a segment counts as, so that many small segments keep to the rate too.
+/// The bytes that opening a segment is charged as, so that the rate also limits a scrub of many small segments.
 const SEGMENT_COST_BYTES: u64 = 64 << 10;
 
 /// Runs until it is aborted.
 pub(crate) async fn run(node: Arc<Broker>) {
-    // The logs have their topics' settings from then on.
+    // The logs have their topics' settings once the node is ready.
     node.health.reached(Stage::Ready).await;
     let (rate, interval) = (
         node.config.scrub_bytes_per_second,
@@ -48,7 +48,8 @@ pub(crate) async fn run(node: Arc<Broker>) {
 
 async fn scrub_all(node: &Broker, rate: u64) {
     let mut logs = node.replicas.logs().all();
-    // A node that restarts more often than a pass takes must not scrub only its first logs.
+    // The pass starts at a random log, so that a node that restarts before a pass ends does not always scrub the same
+    // logs.
     let first = node.env.rng.below(logs.len().max(1) as u64);
     logs.rotate_left(usize::try_from(first).unwrap_or(0));
     for log in logs {

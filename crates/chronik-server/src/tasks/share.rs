@@ -1,4 +1,4 @@
-//! What share groups need without a request: lock timeouts, saves, unloading, and dead letters.
+//! Background work for share groups: lock timeouts, saves, unloading, and dead letters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use crate::share::Shares;
 
 const TICK: Duration = Duration::from_millis(250);
-/// The partitions whose dead letters are written at a time.
+/// The number of partitions whose dead letters are written concurrently.
 const WRITERS: usize = 4;
 
 pub(crate) async fn maintain(shares: Arc<Shares>) {
@@ -48,7 +48,8 @@ pub(crate) async fn maintain(shares: Arc<Shares>) {
     }
 }
 
-/// [`maintain`] notifies it again of letters that could not be written.
+/// Writes the pending dead letters whenever it is notified. [`maintain`] repeats the notification for dead letters that
+/// could not be written.
 pub(crate) async fn write_dead_letters(shares: Arc<Shares>) {
     loop {
         shares.dead_letters_waiting.notified().await;

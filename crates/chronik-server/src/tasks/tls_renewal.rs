@@ -1,9 +1,9 @@
-//! Checks changed TLS files, and puts them to use only if that cuts off no node and no client.
+//! Checks changed TLS files, and starts using them only if no node and no client would be unable to connect.
 //!
-//! The trust store and the key store are decided apart and in this order, so that a new CA and a
-//! certificate from it may arrive together. For the internal listener the other brokers decide; this
-//! node's own stores stand in for a broker that does not respond.
-//! Absent: the trust stores of clients, which a node cannot know.
+//! The trust store is checked first and the key store separately afterwards, so that a new CA and a certificate that it
+//! has signed may arrive together. For the internal listener, the other brokers verify the certificates. If a broker
+//! does not respond, this node's own stores are used in its place. Absent: the trust stores of clients, which a node
+//! cannot know.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Returns whether the store was replaced, or why the changed one is rejected.
+/// Returns whether the trust store was replaced, or why the changed trust store is rejected.
 async fn renew_trust_store(broker: &Broker, listener: &TlsListener) -> Result<bool, String> {
     let Some(next) = read_changed(listener, StoreKind::Trust).await? else {
         return Ok(false);
@@ -75,7 +75,7 @@ async fn renew_trust_store(broker: &Broker, listener: &TlsListener) -> Result<bo
     Ok(true)
 }
 
-/// Returns whether the store was replaced, or why the changed one is rejected.
+/// Returns whether the key store was replaced, or why the changed key store is rejected.
 async fn renew_key_store(
     broker: &Broker,
     listener: &TlsListener,
@@ -86,8 +86,8 @@ async fn renew_key_store(
     };
     let current = listener.context.stores();
     if next.chain() != current.chain() {
-        // What is wrong for the other nodes is likely to be wrong for clients, so a shared key store
-        // follows the internal listener, which is checked first.
+        // A certificate that the other nodes reject is likely to fail for clients too. So a listener that shares its
+        // key store with the internal listener follows that listener, which is checked first.
         let internal = broker.security.tls.context(INTERNAL_LISTENER);
         if let Some(internal) = internal.filter(|_| listener.name != INTERNAL_LISTENER)
             && internal.settings().has_key_of(listener.context.settings())
@@ -119,7 +119,7 @@ async fn check_with_peers(
         true => format!("for {judge}, the new certificate {why}; {OTHER_CA}"),
         false => format!("for {judge}, the new certificate {why}"),
     };
-    // Here and below, a fault that the certificate in use has too is no reason to keep that one.
+    // Here and below, the new certificate is not rejected for a fault that the current certificate has too.
     if objections(&verdicts).next().is_some() {
         let (host, chain) = (candidate.host.clone(), current.chain().to_vec());
         let known = broker.verdicts(&Candidate { host, chain }).await;
@@ -162,13 +162,13 @@ fn internal_host(broker: &Broker, listener: &TlsListener) -> Option<String> {
     (listener.name == INTERNAL_LISTENER).then(|| endpoint.host.clone())
 }
 
-/// The hosts that those who connect to a listener may expect in its certificate.
+/// The host names that a listener's clients may expect in its certificate.
 fn hosts(broker: &Broker, listener: &TlsListener) -> Vec<String> {
     if listener.name == INTERNAL_LISTENER {
         let is_verified = !listener.context.settings().skip_host_name_check;
         return Vec::from_iter(internal_host(broker, listener).filter(|_| is_verified));
     }
-    // The registration has an advertised address that was changed at run time.
+    // The broker's registration takes precedence, because the advertised address may have been changed at run time.
     let (image, is_http) = (broker.image(), listener.name == HTTP_LISTENER);
     let registration = image.broker(broker.config.node_id);
     let advertised = broker.addresses.advertised.iter();

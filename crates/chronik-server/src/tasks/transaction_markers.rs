@@ -6,8 +6,8 @@
 //!   └───────────────────── every partition has its marker ◄────────────────────┘
 //! ```
 //!
-//! Keeps I8: a marker is given up only if its partition was deleted, or if a newer coordinator or
-//! producer epoch has taken over. Absent: batching and backoff, which are the queue's.
+//! Keeps I8: a marker is abandoned only if its partition was deleted, or if a newer coordinator or producer epoch has
+//! taken over. Absent: batching and backoff, which the queue does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ use tokio::task::JoinSet;
 use crate::broker::Broker;
 use crate::coordinator::MarkerSource;
 
-/// The result of something that the sender waits for.
+/// The result of one of the sender's background tasks.
 enum Event {
-    /// The next prepared transactions of a source; `None` if it has ended.
+    /// The next prepared transactions of a source; `None` if the source has ended.
     Prepared(u64, Option<Vec<PreparedTransaction>>),
     Sent(MarkerBatch, Vec<ErrorCode>),
     Completed,
@@ -33,7 +33,7 @@ enum Event {
 struct MarkerSender {
     node: Arc<Broker>,
     queue: MarkerQueue,
-    /// The shards that this node serves, by the number that [`MarkerKey`] has for them.
+    /// The coordinator shards that this node serves, keyed by their source number in [`MarkerKey`].
     sources: BTreeMap<u64, MarkerSource>,
     last_source: u64,
     events: JoinSet<Event>,
@@ -57,7 +57,7 @@ pub(crate) async fn run(node: Arc<Broker>) {
             biased;
             changed = images.changed() => match changed {
                 Ok(()) => sender.follow_metadata(),
-                // The node is ending.
+                // The node is shutting down.
                 Err(_) => std::future::pending::<()>().await,
             },
             Some(joined) = sender.events.join_next() => match joined {
@@ -70,7 +70,8 @@ pub(crate) async fn run(node: Arc<Broker>) {
 }
 
 impl MarkerSender {
-    /// The coordinator has applied a change before its image is published, so its shards are current.
+    /// Updates the sources from the coordinator's shards. These are current, because the coordinator applies a metadata
+    /// change before its image is published.
     fn follow_metadata(&mut self) {
         let served = self.node.transactions.marker_sources();
         self.sources.retain(|number, source| {
@@ -141,7 +142,7 @@ impl MarkerSender {
         let transactional_id = transaction.transactional_id.as_str();
         let (producer_id, partitions) = (transaction.producer.id, transaction.partitions.len());
         match transaction.cause {
-            // The coordinator that prepared it has counted it.
+            // The coordinator that prepared the transaction has already counted it.
             EndCause::Loaded => return,
             EndCause::Requested => {}
             EndCause::TimedOut => {
@@ -158,7 +159,7 @@ impl MarkerSender {
         };
     }
 
-    /// Starts what the queue has ready.
+    /// Sends the marker batches that are ready, and completes the transactions whose markers are all written.
     fn dispatch(&mut self) {
         let (image, now) = (self.node.image(), self.node.env.clock.now());
         for batch in self.queue.take_batches(now, |p| route(&image, p)) {
@@ -192,8 +193,8 @@ fn route(image: &MetadataImage, partition: &TopicPartition) -> Option<Destinatio
     }
 }
 
-/// Sends a batch. It is abandoned if the node stops leading all its partitions: a silent node would
-/// otherwise hold the markers until the request times out.
+/// Sends a batch of markers to a leader. The request is abandoned once that node leads none of the batch's partitions,
+/// because an unresponsive node would otherwise hold up the markers until the request times out.
 async fn send(node: &Arc<Broker>, leader: NodeId, batch: &MarkerBatch) -> Vec<ErrorCode> {
     let markers = batch.markers();
     let mut images = node.image.clone();
@@ -217,8 +218,8 @@ async fn send(node: &Arc<Broker>, leader: NodeId, batch: &MarkerBatch) -> Vec<Er
     codes
 }
 
-/// A partition that this node's metadata lacks may be new, and known to its leader first. It counts as
-/// deleted only behind a read barrier.
+/// Confirms that a batch's partitions are deleted. A partition that this node's metadata lacks may instead be new, and
+/// already known to its leader, so it counts as deleted only after a read barrier.
 async fn confirm_deleted(node: &Arc<Broker>, batch: &MarkerBatch) -> Vec<ErrorCode> {
     if !node.confirm_metadata().await {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! A node that lists itself in `chronik.voters` and has joined an existing cluster asks to become a voter.
+//! Requests voter status for a node that lists itself in `chronik.voters` and has joined an existing cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use crate::telemetry::health::Stage;
 const RETRY: Duration = Duration::from_millis(500);
 const TIMEOUT_MS: i32 = 5_000;
 
-/// Runs for ever. It offers the vote at most once per process, so a recovery is not undone.
+/// Runs for ever. The node becomes a voter this way at most once per process, so that a later recovery of the quorum is
+/// not undone.
 pub(crate) async fn run(node: Arc<Broker>) {
     let (me, clock) = (node.config.node_id, &node.env.clock);
     let is_listed = node.config.voters.iter().any(|voter| voter.node_id == me);
@@ -32,7 +33,7 @@ pub(crate) async fn run(node: Arc<Broker>) {
     std::future::pending().await
 }
 
-/// Whether this node does not vote and no operator has decided whether it should.
+/// Whether this node is not a voter, and no operator has decided whether it should be one.
 fn is_undecided(node: &Broker) -> bool {
     let me = node.config.node_id;
     let intent = node.image().node_intent(me);
@@ -40,7 +41,8 @@ fn is_undecided(node: &Broker) -> bool {
     !votes && intent.vote.is_none() && intent.takes_replicas()
 }
 
-/// Two voters stop when either one does, so a single voter stays alone until a third can follow.
+/// Whether adding this voter would make the quorum less available. A quorum of two stops when either voter does, so a
+/// single voter stays alone until a third can be added too.
 fn would_weaken_quorum(node: &Broker) -> bool {
     let (listed, image) = (&node.config.voters, node.image());
     let running = listed.iter().filter(|voter| image.is_active(voter.node_id));

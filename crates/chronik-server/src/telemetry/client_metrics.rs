@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use self::instance::Instance;
 use self::subscriptions::{Subscription, SubscriptionCache, Subscriptions};
 
-/// The most instances in a report; those with the latest requests are kept.
+/// The maximum number of instances in a report. The most recently active instances are kept.
 const REPORTED_MAX: usize = 1000;
 /// A larger payload is not sent to the console.
 const REPORTED_PAYLOAD_BYTES_MAX: usize = 1 << 20;
@@ -43,7 +43,7 @@ pub(crate) struct Client<'a> {
     pub(crate) principal: &'a Principal,
     pub(crate) client_id: &'a str,
     pub(crate) address: SocketAddr,
-    /// Name and version.
+    /// The name and version of the client's software.
     pub(crate) software: Option<&'a (String, String)>,
 }
 
@@ -127,7 +127,7 @@ impl ClientMetrics {
         updated.unwrap_or_else(|| push.validate(subscription.id))
     }
 
-    /// Applies a request to the client's entry. `None` if the client has no subscription.
+    /// Applies a request to the client's entry. Returns `None` if the client has no subscription.
     fn update<T>(
         &self,
         now: Instant,
@@ -153,7 +153,7 @@ impl ClientMetrics {
         Ok(Some(outcome))
     }
 
-    /// The instances without their payloads, the latest request first.
+    /// Lists the instances without their payloads, the most recently active first.
     pub(crate) fn report(&self, now: Instant) -> Value {
         let mut table = self.table.lock();
         table.expire(now);
@@ -167,7 +167,7 @@ impl ClientMetrics {
         json!({ "items": items.collect::<Value>(), "left_out": left_out })
     }
 
-    /// A list of at most one instance, with its payload in Base64.
+    /// Returns a list with the given instance and its payload in Base64, or an empty list if the instance is unknown.
     pub(crate) fn report_instance(&self, now: Instant, id: Uuid) -> Value {
         let mut table = self.table.lock();
         table.expire(now);

@@ -1,7 +1,7 @@
-//! The clients of a node: their open connections, what their closed ones did, and their faults.
+//! Tracks the clients of a node: their open connections, the usage of their closed connections, and their faults.
 //!
-//! A request updates only its own connection's entry, under a lock that nothing but a report shares.
-//! Keeps I14: an entry has a bounded size, and so has the table of departed clients.
+//! A request updates only its own connection's entry, under a lock that it shares only with reports. Keeps I14: the
+//! size of an entry is bounded, and so is the size of the table of departed clients.
 
 mod departed;
 mod report;
@@ -25,15 +25,15 @@ use self::departed::Departed;
 pub(crate) use self::usage::Direction;
 use self::usage::{Client, Usage};
 
-/// A longer client id or software name is cut.
+/// A longer client id or software name is truncated.
 const TEXT_CHARS_MAX: usize = 128;
 /// A longer group id or transactional id is not remembered.
 const NAME_BYTES_MAX: usize = 512;
 const STORM_COMMITS_PER_SECOND: u64 = 20;
-/// A connection that closes sooner, after one or two writes, was opened for them.
+/// A connection that closes within this time after only one or two Produce requests counts as a short-lived producer.
 const SHORT_LIFE: Duration = Duration::from_secs(30);
 
-/// Cheap to clone.
+/// The table of a node's clients. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Clients(Arc<Shared>);
 
@@ -50,11 +50,11 @@ struct Table {
     next_id: u64,
     open: BTreeMap<u64, Arc<Mutex<Entry>>>,
     departed: Departed,
-    /// The starts of this round and of the one before.
+    /// The start times of the current and the previous measurement round.
     rounds: [Instant; 2],
 }
 
-/// A connection's entry, which joins the departed when this is dropped.
+/// The handle to a connection's entry. Dropping it adds the entry to the departed clients.
 #[derive(Debug)]
 pub(crate) struct ClientActivity {
     clients: Clients,
@@ -77,15 +77,15 @@ pub(crate) struct ClientRequest<'a> {
 struct Entry {
     client: Client,
     usage: Usage,
-    /// The latest that its requests named.
+    /// The latest group id that the connection's requests named. `transactional_id` is kept in the same way.
     group: String,
     transactional_id: String,
     was_fenced: bool,
-    /// In this round.
+    /// The number of OffsetCommit requests in the current round.
     commits: u64,
 }
 
-/// Passes each error code of a response to its argument.
+/// A function that calls the given callback with each error code of a response.
 type Errors<'a> = &'a dyn Fn(&mut dyn FnMut(i16));
 
 impl Clients {
@@ -105,7 +105,7 @@ impl Clients {
         }))
     }
 
-    /// Lists a new connection.
+    /// Adds a new connection to the table.
     pub(crate) fn open(&self, listener: Arc<str>, address: IpAddr) -> ClientActivity {
         let client = Client {
             principal: Principal::anonymous(),
@@ -133,7 +133,7 @@ impl Clients {
         }
     }
 
-    /// Begins the next round of the rates.
+    /// Ends the current round of rate measurements, and begins the next.
     pub(crate) fn end_round(&self) {
         let now = self.0.clock.now();
         let mut table = self.0.table.lock();
@@ -156,7 +156,7 @@ impl Clients {
         }
     }
 
-    /// `user` is the name that the client has claimed.
+    /// Records a failed login. `user` is the name that the client has claimed.
     pub(crate) fn note_failed_login(
         &self,
         listener: &str,
@@ -185,7 +185,7 @@ impl Clients {
         self.0.faults.lock().findings(self.now())
     }
 
-    /// The wall clock's time, with the length of a round.
+    /// Returns the wall-clock time together with the length of a round.
     pub(crate) fn now(&self) -> Now {
         Now {
             ms: self.0.clock.wall().as_millis(),
@@ -210,7 +210,7 @@ impl ClientActivity {
         self.entry.lock().usage.connected
     }
 
-    /// Counts a request. Only the first requests of a connection allocate.
+    /// Counts a request. Only the first requests of a connection allocate memory.
     pub(crate) fn record(&self, request: &ClientRequest<'_>) {
         let Entry {
             client,
@@ -219,7 +219,8 @@ impl ClientActivity {
             ..
         } = &mut *self.entry.lock();
         *commits += u64::from(request.api_key == ApiKey::OffsetCommit);
-        // The first request after a login is never of an API that was allowed before it.
+        // The identity is updated at the first request of each API. That covers a login, because the first request
+        // after it always uses an API that was not allowed before.
         if usage.count_request(request.api_key, request.version, request.bytes, request.at) {
             client.principal = request.principal.clone();
             client.client_id = cut(request.client_id, TEXT_CHARS_MAX);
@@ -233,7 +234,7 @@ impl ClientActivity {
         self.entry.lock().usage.count_bytes(topic, direction, bytes);
     }
 
-    /// Counts a response once for each of its errors, except for those that are steps of the protocol.
+    /// Counts each distinct error code of a response once, except for codes that are normal steps of the protocol.
     pub(crate) fn count_errors(&self, api_key: ApiKey, errors: Errors<'_>) {
         use ErrorCode::{ConcurrentTransactions, MemberIdRequired, RebalanceInProgress};
         let mut seen = vec![
@@ -267,7 +268,7 @@ impl ClientActivity {
         self.entry.lock().client.identity()
     }
 
-    /// Returns whether it is worth a log line.
+    /// Records a fault of this client, and returns whether it should be logged.
     pub(crate) fn note_fault(&self, fault: Fault, subject: Subject, detail: &str) -> bool {
         self.clients
             .note_fault(fault, subject, self.identity(), detail)
@@ -323,7 +324,8 @@ impl Drop for ClientActivity {
         (usage.connections, usage.closed_connections) = (0, 1);
         let mut table = self.clients.0.table.lock();
         table.open.remove(&self.id);
-        // A probe of the port, or a client that has not logged in.
+        // A connection that sent at most ApiVersions is a port probe or a client that never logged in, and is not
+        // remembered.
         if usage
             .apis
             .iter()

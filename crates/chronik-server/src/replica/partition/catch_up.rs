@@ -1,5 +1,5 @@
-//! The backlog of a replica that is not in sync: which throttles it is replicated under, and the sync
-//! that a `quorum-memory` follower makes before it joins the ISR (I1).
+//! The backlog of a replica that is not in sync. This file chooses the throttles that apply to the backlog, and syncs a
+//! `quorum-memory` follower's backlog to disk before the follower joins the ISR (I1).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::replica::replication::Transfer;
 use crate::replica::replication::throttle::{ThrottleSet, ThrottledReplicas};
 use crate::replica::replication::wire::ReplicaFetchPartition;
 
-/// Between two attempts to sync a backlog, as on a full disk.
+/// The backoff after a backlog could not be synced, for example on a full disk.
 const SYNC_RETRY: Duration = Duration::from_secs(1);
 
 impl Partition {
@@ -24,8 +24,8 @@ impl Partition {
         }
     }
 
-    /// On the leader: the throttles of a follower. A follower that the high watermark waits for has
-    /// none, because producers would wait with it.
+    /// On the leader: returns the throttles of a follower. A follower that the high watermark waits for is not
+    /// throttled, because that would delay producers.
     pub(crate) fn follower_throttles(&self, follower: NodeId) -> ThrottleSet {
         let mut state = self.lock();
         let throttles = state.throttled.get(follower);
@@ -35,7 +35,8 @@ impl Partition {
         }
     }
 
-    /// On the leader: whether a follower's next records are committed, and no producer waits for them.
+    /// On the leader: whether a follower's next records are already committed, and the high watermark does not wait for
+    /// that follower.
     pub(crate) fn is_backlog(&self, follower: NodeId, next: Offset) -> bool {
         self.lock()
             .leader()
@@ -47,18 +48,18 @@ impl Partition {
         self.follower_throttles(follower) != ThrottleSet::NONE
     }
 
-    /// On the leader: how far a follower has come.
+    /// On the leader: returns a follower's replication progress.
     pub(crate) fn follower_progress(&self, follower: NodeId) -> Option<FollowerProgress> {
         self.lock().leader().ok()?.follower_progress(follower)
     }
 
-    /// On the follower: whether these records, before they are appended, were committed without this replica.
-    /// An in-sync follower has everything below the high watermark, so its records never were.
+    /// On the follower: whether the records in `part` were committed without this replica. Call this before appending
+    /// them. It is never true for an in-sync follower, which has every record below the high watermark.
     pub(crate) fn receives_backlog(&self, part: &ReplicaFetchPartition) -> bool {
         !part.records.is_empty() && Some(self.log.offsets().log_end) < part.answer.high_watermark
     }
 
-    /// On the follower: its own throttles that the next records of a backlog count against.
+    /// On the follower: returns the receiving throttles that the next backlog records count against.
     pub(crate) fn backlog_throttles(&self, backlog_end: Option<Offset>) -> ThrottleSet {
         let log_end = Some(self.log.offsets().log_end);
         let throttles = self.lock().throttled.get(self.replication.node);
@@ -70,12 +71,13 @@ impl Partition {
         }
     }
 
-    /// Counts records that were committed without this replica as a catch-up.
+    /// Counts received bytes that were committed without this replica as a [`Transfer::CatchUp`].
     pub(crate) fn count_backlog(&self, bytes: usize, now: Instant) {
         self.replication.bulk.record(Transfer::CatchUp, now, bytes);
     }
 
-    /// The follower has appended the records of `answer` to a log that ended at `start`.
+    /// Called after the follower has appended the records of `answer` to a log that ended at `start`. Starts syncing
+    /// the backlog if that is due.
     pub(super) fn on_replicated(
         self: &Arc<Self>,
         state: &mut State,
@@ -96,8 +98,8 @@ impl Partition {
         }
     }
 
-    /// The follower has a new leader or a truncated log. `is_added` says that it has never been in
-    /// sync, so all its records are backlog, also those from before a restart.
+    /// Called when the follower has a new leader or has truncated its log. `is_added` means that the replica has never
+    /// been in sync, so all its records are backlog, including those from before a restart.
     pub(super) fn restart_backlog_sync(self: &Arc<Self>, state: &mut State, is_added: bool) {
         let may_have_backlog = is_added
             && self.log.durability() == Durability::QuorumMemory

@@ -12,13 +12,13 @@ use chronik_types::{Instant, NodeId, Offset};
 
 use super::{AfterFetch, Partition, PartitionError, Role, State};
 
-/// Before a step that has failed, as on a full disk, is tried again.
+/// The backoff after a failed rebuild step, for example on a full disk.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// What a partition keeps for this module.
+/// A partition's state for removing tombstones and markers, and for rebuilds.
 #[derive(Default)]
 pub(super) struct Cleanup {
-    /// As of the last review.
+    /// This replica's report at the last [`Partition::review_cleanup`].
     reported: CleanupReport,
     /// On the leader: whether a follower outside the ISR holds the removal offset back.
     is_held: bool,
@@ -26,11 +26,12 @@ pub(super) struct Cleanup {
     announced: Offset,
     /// How often this process has begun to replace the log's records.
     pub(super) rebuilds: u64,
-    /// Whether the rebuild may fetch (`tasks::rebuilds`).
+    /// Whether the rebuild may fetch now. Rebuilds take turns, which `tasks::rebuilds` assigns.
     has_turn: bool,
-    /// The size of the last records that the rebuild had no room for.
+    /// The size of the last records that the rebuild dropped for lack of disk space.
     refused_bytes: u64,
-    /// On the leader: the backup needs the tombstones and markers from this offset on; and when it last said so.
+    /// On the leader: the offset from which the backup needs the tombstones and markers, and the time of the backup's
+    /// last progress.
     pub(super) backup_hold: (Offset, Instant),
 }
 
@@ -43,7 +44,7 @@ pub(super) enum RebuildStep {
 }
 
 impl Partition {
-    /// How far this replica is compacted.
+    /// Returns this replica's cleaned offset and removal offset.
     pub(crate) fn compacted(&self) -> Compacted {
         let offsets = self.log.cleanup_offsets();
         Compacted {
@@ -62,8 +63,8 @@ impl Partition {
         self.log.old_log_size()
     }
 
-    /// The size of a rebuild's new log, and of the last records that it had no room for. `None` while there
-    /// is no leader to fetch from.
+    /// Returns the size of a rebuild's new log, and the size of the last records that it dropped for lack of disk
+    /// space. Returns `None` while there is no leader to fetch from.
     pub(crate) fn rebuild_progress(&self) -> Option<(u64, u64)> {
         let state = self.lock();
         state.source.as_ref().filter(|_| !self.log.is_offline())?;
@@ -79,7 +80,7 @@ impl Partition {
         }
     }
 
-    /// Whether a rebuild must not fetch yet. It then asks for its turn.
+    /// Whether a rebuild must wait for its turn before it fetches. If so, this also requests a turn.
     pub(super) fn waits_for_turn(&self, state: &State) -> bool {
         let waits = !state.cleanup.has_turn && self.is_rebuilding();
         if waits {
@@ -100,7 +101,8 @@ impl Partition {
         self.waits_for_turn(state)
     }
 
-    /// Changes whenever records that were read from this replica may have been replaced.
+    /// Returns the rebuild counter, which changes whenever records that were read from this replica may have been
+    /// replaced.
     pub(crate) fn rebuilds(&self) -> u64 {
         self.lock().cleanup.rebuilds
     }
@@ -116,18 +118,20 @@ impl Partition {
         self.lock().rules.backup_patience.is_some()
     }
 
-    /// The backup has made progress, and needs the tombstones and markers from `offset` on.
+    /// Records that the backup has made progress, and needs the tombstones and markers from `offset` on.
     pub(crate) fn hold_removal(&self, offset: Offset) {
         self.lock().cleanup.backup_hold = (offset, self.replication.clock.now());
     }
 
-    /// As [`Self::hold_removal`] without the progress, so the hold ends no later.
+    /// Lowers the backup's hold to `offset`. Unlike [`Self::hold_removal`], this records no progress, so the hold's
+    /// timeout is not extended.
     pub(crate) fn lower_removal_hold(&self, offset: Offset) {
         let held = &mut self.lock().cleanup.backup_hold.0;
         *held = offset.min(*held);
     }
 
-    /// A backup that is stuck is given up, as an absent replica is. It then uploads the whole log again.
+    /// Returns the offset from which tombstones and markers are kept for the backup. The hold on a stuck backup times
+    /// out, like the hold on an absent replica, and the backup then uploads the whole log again.
     fn backup_hold(&self, state: &State) -> Option<Offset> {
         let (patience, (offset, since)) = (state.rules.backup_patience?, state.cleanup.backup_hold);
         (self.replication.clock.now().since(since) < patience).then_some(offset)
@@ -145,7 +149,7 @@ impl Partition {
         }
     }
 
-    /// What this follower reports to its leader.
+    /// Returns the compaction state that this follower reports to its leader.
     pub(in crate::replica) fn cleanup_report(&self) -> CleanupReport {
         if !self.replication.coordinates_cleanup() {
             return CleanupReport::default();
@@ -157,7 +161,8 @@ impl Partition {
         }
     }
 
-    /// On the leader: what goes with records that were read before this call.
+    /// On the leader: returns the cleanup notice to send to a follower. Call this after reading the records that the
+    /// notice is sent with.
     pub(in crate::replica) fn cleanup_notice(
         &self,
         follower: NodeId,
@@ -169,7 +174,7 @@ impl Partition {
         Ok(state.leader()?.cleanup_notice(follower, self.compacted()))
     }
 
-    /// On the leader: how far a follower must have compacted to join the ISR.
+    /// On the leader: returns the offset up to which a follower must have compacted to join the ISR.
     pub(super) fn removal_offset_to_join(&self) -> Offset {
         match self.replication.coordinates_cleanup() {
             true => self.compacted().removal,
@@ -177,8 +182,8 @@ impl Partition {
         }
     }
 
-    /// A leader raises the removal offset, and a follower reports what it has compacted since. The
-    /// caller does so at intervals.
+    /// Called periodically. A leader raises the removal offset, and a follower reports its compaction progress if that
+    /// has changed.
     pub(crate) fn review_cleanup(&self, absences: Absences<'_>) {
         if !self.replication.coordinates_cleanup() {
             return;
@@ -208,7 +213,7 @@ impl Partition {
         }
     }
 
-    /// On the follower, before the records of a response are appended: the step that must come first.
+    /// On the follower: returns the rebuild step, if any, that must run before the records of a response are appended.
     pub(super) fn step_before(&self, notice: &CleanupNotice) -> Option<RebuildStep> {
         // The leader's metadata may be ahead of this node's.
         self.replication.enable_cleanup();
@@ -223,17 +228,17 @@ impl Partition {
         }
     }
 
-    /// On the follower: whether the new log of a rebuild has everything that is committed.
+    /// On the follower: whether the new log of a rebuild has all committed records.
     pub(super) fn has_caught_up(&self, notice: &CleanupNotice) -> bool {
         self.is_rebuilding() && self.log.offsets().log_end >= notice.join_offset
     }
 
-    /// Whether a truncation would remove records in favour of which others were compacted away.
+    /// Whether truncating to `to` would remove records whose older versions compaction has already deleted.
     pub(super) fn is_compacted_beyond(&self, to: Offset) -> bool {
         self.replication.coordinates_cleanup() && to < self.compacted().cleaned
     }
 
-    /// Starts a step on a task of its own. The follower fetches again when that has ended.
+    /// Starts a rebuild step in its own task. The follower fetches again when the step has ended.
     pub(super) fn start_step(
         self: &Arc<Self>,
         state: &mut State,
@@ -243,7 +248,7 @@ impl Partition {
         let Some(follower) = state.follower_of_mut(leader) else {
             return AfterFetch::Changing;
         };
-        // Under the partition's lock: a change of roles waits for the guard.
+        // The guard is taken under the partition's lock, so that a role change waits for the step.
         let Ok(guard) = Arc::clone(&self.changing).try_lock_owned() else {
             return AfterFetch::Pause(follower.on_failed(self.replication.clock.now()));
         };
@@ -295,8 +300,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Called between [`Self::stop_following`] and [`Self::lead`]. A replica that is being rebuilt is elected only
-    /// uncleanly, and then leads with its old log unless the new one has overtaken it. Returns whether the
+    /// Called between [`Self::stop_following`] and [`Self::lead`]. Only an unclean election chooses a replica that is
+    /// being rebuilt. That replica leads with its old log, unless the new log has overtaken it. Returns whether the
     /// replica may lead.
     pub(crate) async fn prepare_to_lead(&self) -> bool {
         if self.is_rebuilding() && !self.log.is_offline() {
@@ -317,7 +322,8 @@ impl Partition {
         }
         let log_end = self.log.offsets().log_end;
         if self.compacted().removal > log_end {
-            // A partial copy gets new records below the offset. If this fails, followers are rebuilt.
+            // An incomplete replica will append new records below its removal offset, so that offset is lowered. If
+            // this fails, the followers are rebuilt.
             let _ = self.log.set_removal_offset(log_end).await;
         }
         true

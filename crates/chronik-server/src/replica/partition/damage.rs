@@ -30,7 +30,7 @@ impl Partition {
         self.log.looks_intact(from, read)
     }
 
-    /// Reads only intact batches, also behind a corrupt one. May wait for the disk.
+    /// Reads only intact batches, including those after a corrupt one. May wait for the disk.
     pub(crate) fn read_around_damage(
         &self,
         offsets: std::ops::Range<Offset>,
@@ -40,17 +40,18 @@ impl Partition {
             .read_verified(offsets.start, bytes_max, offsets.end)
     }
 
-    /// As [`Self::survey_damage`], for a thread that may wait for the disk.
+    /// The blocking form of [`Self::survey_damage`], for a thread that may wait for the disk.
     pub(crate) fn survey_damage_now(&self) -> Result<Vec<CorruptRange>, LogError> {
         self.log.survey_damage()
     }
 
-    /// The next offset after a corrupt one from which the log can be read. May wait for the disk.
+    /// Returns the next offset after the corrupt `offset` from which the log can be read. May wait for the disk.
     pub(crate) fn offset_after_corrupt(&self, offset: Offset) -> Result<Offset, ReadError> {
         self.log.next_indexed(offset)
     }
 
-    /// What is still corrupt at `from`, and the offset up to which another replica has to supply it.
+    /// Returns the damage that remains at `from`, and the offset up to which another replica has to supply batches to
+    /// repair it.
     pub(crate) async fn plan_repair(
         &self,
         from: Offset,
@@ -63,8 +64,9 @@ impl Partition {
         }))
     }
 
-    /// Another replica's batches may lack tombstones and markers below `removal`, and so will this log
-    /// once they are written. A repair stores the offset first.
+    /// Raises the removal offset to that of a repair's source replica. The source's batches may lack tombstones and
+    /// markers below `removal`, and so will this log once they are written. The repair stores the offset before it
+    /// writes the batches.
     pub(crate) fn note_source_removal(&self, removal: Offset) {
         self.log.raise_removal_offset(removal);
     }
@@ -74,13 +76,13 @@ impl Partition {
         self.log.repair(damage, intact).await
     }
 
-    /// Reads the whole log for its corrupt ranges.
+    /// Scans the whole log for corrupt ranges.
     pub(crate) async fn survey_damage(&self) -> Result<Vec<CorruptRange>, LogError> {
         let log = Arc::clone(&self.log);
         task::blocking(move || log.survey_damage()).await
     }
 
-    /// Gives up the records of a corrupt range. Returns the copy of its bytes.
+    /// Drops a corrupt range, whose records are then lost. Returns the path of a copy of its bytes.
     pub(crate) async fn drop_range(
         &self,
         range: &CorruptRange,
@@ -90,7 +92,8 @@ impl Partition {
         Ok(copy)
     }
 
-    /// Records whether no replica can supply the corrupt range that begins at `from`.
+    /// Marks the corrupt range that begins at `from` as lost, or clears the mark. A range is lost if no replica can
+    /// supply it.
     pub(crate) fn set_range_lost(&self, from: Offset, is_lost: bool) {
         self.log.set_lost(from, is_lost);
     }

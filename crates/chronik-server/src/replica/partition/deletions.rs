@@ -1,4 +1,4 @@
-//! What a leader can tell about records that were deleted, or soon will be, before a group has read them.
+//! A leader's information about records that were deleted, or soon will be, before a group has read them.
 
 use chronik_findings::Now;
 use chronik_findings::disk::{HORIZON_MS, TopicUsage};
@@ -8,15 +8,17 @@ use chronik_types::{Offset, Timestamp};
 use super::Partition;
 
 const MISSES_MAX: usize = 16;
-/// A consumer that has skipped to the end commits only after the next record.
+/// How many diagnostics rounds a miss is remembered. This is long because a consumer that has skipped to the log end
+/// commits only after the next record arrives.
 const MISS_ROUNDS: i64 = 120;
 
-/// Of one time as the leader.
+/// The deletions and out-of-range fetches seen since this node became the leader.
 #[derive(Default)]
 pub(super) struct Deletions {
-    /// Retention is not known to have deleted the records before it. `None` until the start of a tiered log is known.
+    /// The records before this offset are not known to have been deleted by retention. `None` until the start of a
+    /// tiered log is known.
     trimmed: Option<Offset>,
-    /// With their times, the latest first.
+    /// The fetches below the log start offset, each with its time in milliseconds, newest first.
     misses: Vec<(i64, Miss)>,
 }
 
@@ -30,13 +32,13 @@ impl Deletions {
 }
 
 impl Partition {
-    /// The records before this offset are deleted on request.
+    /// Records that a request, and not retention, deletes the records before `start`.
     pub(crate) fn note_trim(&self, start: Offset) {
         let trimmed = &mut self.deletions.lock().trimmed;
         *trimmed = Some(start).max(*trimmed);
     }
 
-    /// A consumer gets OFFSET_OUT_OF_RANGE for this offset.
+    /// Records that a consumer got OFFSET_OUT_OF_RANGE for this offset.
     pub(crate) fn note_miss(&self, offset: Offset) {
         if let Some(start) = self.known_start().filter(|start| offset < *start) {
             let miss = Miss {
@@ -51,7 +53,7 @@ impl Partition {
         }
     }
 
-    /// `None` unless this node leads.
+    /// Returns the log's state for diagnosing a group at `position`, or `None` unless this node is the leader.
     pub(crate) fn log_facts(
         &self,
         now: Now,
@@ -106,7 +108,7 @@ impl Partition {
             self.retention(),
         );
         let room = match retention_bytes {
-            // Eviction comes early when the disk fills.
+            // A tiered log needs no space to grow, because its records are evicted early when the disk fills.
             _ if self.store().is_some() => Some(0),
             _ if self.is_compacted() => Some(size.max(segment)),
             limit => limit.map(|limit| limit.saturating_add(segment).saturating_sub(size)),

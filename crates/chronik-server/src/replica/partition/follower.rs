@@ -38,11 +38,11 @@ pub(crate) enum AfterFetch {
     /// The log has grown, which the fetcher must report.
     Appended,
     Nothing,
-    /// The stream is over. The partition is marked when a new one may begin.
+    /// The stream has ended. The partition is marked dirty when a new stream may begin.
     Changing,
-    /// The stream is over, and a new one begins at this time.
+    /// The stream has ended, and a new one begins at this time.
     Pause(Instant),
-    /// As `Pause`, because a batch has a wrong CRC.
+    /// Like `Pause`, but caused by a batch with a wrong CRC.
     Corrupt(Instant),
 }
 
@@ -84,7 +84,7 @@ impl<'a> View<'a> {
 }
 
 impl Partition {
-    /// Whether this replica follows that leader in that epoch.
+    /// Whether this replica follows the given leader in the given leader epoch.
     pub(crate) fn follows(&self, leader: CurrentLeader) -> bool {
         matches!(&self.lock().role, Role::Follower { leader: known, .. } if *known == leader)
     }
@@ -261,13 +261,14 @@ impl Partition {
             }
             FollowerEffect::Append { epoch_max } => {
                 let records = up_to_epoch(&part.records, epoch_max);
-                // Outside the ISR, records are worth the reserve only if they let this replica join.
+                // A follower outside the ISR uses the disk reserve only for records that let it join the ISR.
                 let may_use_reserve = || is_needed && (is_in_isr || reaches_high_watermark(part));
                 let appended = match self.has_disk_space(&records, is_compacted, may_use_reserve) {
                     true => self.append_replicated(records),
                     false => Err(NotAppended::NoSpace),
                 };
-                // Also after a failed append: following the leader's log start offset frees disk space.
+                // This also runs after a failed append, because adopting the leader's log start offset frees disk
+                // space.
                 let progress = View::new(&self.log).with(|log| follower.on_changed(log));
                 let after = match appended {
                     Ok(()) => AfterFetch::Appended,
@@ -313,9 +314,10 @@ impl Partition {
         })
     }
 
-    /// With a full disk, a follower accepts the same as a leader: internal topics, markers, and the records of
-    /// compacted topics, which may be tombstones. While too few other replicas have space, it also accepts the records
-    /// that the leader appended before it learned of the full disk. Otherwise no marker behind them could be committed.
+    /// Whether the disk has space for the records. With a full disk, a follower accepts the same as a leader: internal
+    /// topics, markers, and the records of compacted topics, which may be tombstones. While too few other replicas have
+    /// space, it also accepts the records that the leader appended before it learned of the full disk. Otherwise no
+    /// marker after those records could be committed.
     fn has_disk_space(
         &self,
         records: &Bytes,
@@ -342,10 +344,10 @@ impl Partition {
         if progress.log_start > self.log.stable_view(progress.high_watermark).log_start {
             let partition = Arc::clone(self);
             let source = state.source.clone();
-            // Before consumers are woken, because the records below were never compared with the leader's (I2). The
-            // task below logs a failure.
+            // The log start offset moves before consumers are woken, because the records below it were never compared
+            // with the leader's (I2). The task below logs a failure.
             let _ = self.log.begin_log_start(progress.log_start);
-            // A DeleteRecords request may be waiting until all replicas have made this durable.
+            // A DeleteRecords request may be waiting until all replicas have made the new log start offset durable.
             chronik_io::task::spawn(async move {
                 match partition.log.set_log_start(progress.log_start).await {
                     Ok(_) => {
@@ -370,7 +372,7 @@ impl Partition {
         leader: NodeId,
         change: Change,
     ) -> AfterFetch {
-        // Taken under the partition's lock, so that a role change waits for the truncation.
+        // The guard is taken under the partition's lock, so that a role change waits for the truncation.
         let Ok(guard) = Arc::clone(&self.changing).try_lock_owned() else {
             // The log is changing its durability. The next fetch gets the same response.
             return AfterFetch::Pause(follower.on_failed(self.replication.clock.now()));
@@ -393,8 +395,8 @@ impl Partition {
         AfterFetch::Changing
     }
 
-    /// Changes the log's durability once no truncation is running. During one the log would refuse, and stay less
-    /// durable than its topic (I1).
+    /// Changes the log's durability once no truncation is running. During a truncation the log would refuse the change,
+    /// and stay less durable than its topic requires (I1).
     pub(crate) async fn set_durability(&self, durability: Durability) -> Result<(), LogError> {
         let _guard = self.changing.lock().await;
         self.log.set_durability(durability).await
@@ -466,7 +468,7 @@ enum NotAppended {
     Other,
 }
 
-/// `None` without a readable batch.
+/// Returns the end of the first batch and the largest offset gap in `records`, or `None` if no batch is readable.
 fn describe_batches(
     records: &Bytes,
     log_end: Offset,
@@ -490,7 +492,7 @@ fn describe_batches(
     })
 }
 
-/// The batches before the first one of a later epoch.
+/// Returns the batches that precede the first batch with a leader epoch above `epoch_max`.
 fn up_to_epoch(records: &Bytes, epoch_max: LeaderEpoch) -> Bytes {
     let later = BatchIter::new(records)
         .map_while(Result::ok)

@@ -104,8 +104,8 @@ impl Partition {
             });
         }
         if let Some(last) = begin.last_fetched_epoch {
-            // The leader records its epoch before it serves fetches, so the follower's epoch is not beyond the last
-            // one.
+            // The leader records its epoch before it serves fetches, so the follower's epoch is never above the last
+            // epoch in this log.
             let (epoch, end_offset) = self
                 .log
                 .epoch_end(last)
@@ -144,7 +144,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Hands the partition over if this log may have lost what the follower has, and no unclean election explains that.
+    /// Hands the leadership to a follower with a longer log, if this log may have lost the extra records and no unclean
+    /// election explains the difference.
     fn yields_to(&self, state: &mut State, longer: &LongerLog) -> bool {
         let (now, live) = (
             self.replication.clock.now(),
@@ -170,7 +171,7 @@ impl Partition {
         // Most logs start at zero, which needs no read.
         let may_be_inside = Offset::ZERO < log_start && log_start < end;
         let read = may_be_inside.then(|| self.log.read(log_start, 1, end, true));
-        // The follower's first read reports any error.
+        // An error is ignored here, because the follower's first read reports it.
         let batches = read.and_then(Result::ok).map(|read| read.batches);
         let first = batches.and_then(|bytes| BatchIter::new(&bytes).next()?.ok());
         first.map_or(log_start, |(_, header)| {
@@ -255,7 +256,7 @@ impl Partition {
     pub(crate) async fn deleted_everywhere(&self, start: Offset) -> Result<Offset, ErrorCode> {
         let deletions = Arc::clone(&self.lock().deletions);
         loop {
-            // Created before the check, so that no notification is missed.
+            // The future is created before the check, so that no notification is missed.
             let changed = deletions.notified();
             let (low, shown) = {
                 let mut state = self.lock();
@@ -291,8 +292,8 @@ impl Partition {
         self.lock().deletions.notify_waiters();
     }
 
-    /// Hands the leadership of a damaged log to another in-sync replica; `tasks::repair` then repairs the log. The
-    /// proposal may fail, so repeat the call while this node leads.
+    /// Hands the leadership to another in-sync replica because this log is damaged; `tasks::repair` then repairs the
+    /// log. The proposal may fail, so repeat the call while this node leads.
     pub(crate) fn resign(&self) {
         self.with_leader(Leader::resign);
     }
@@ -321,8 +322,8 @@ impl Partition {
         });
     }
 
-    /// The brokers that may join the ISR. `isr` is the new ISR, if one is about to be applied. A broker with a full
-    /// disk joins only an ISR that is too small without it: markers need `min.insync.replicas` too.
+    /// Returns the brokers that may join the ISR. `isr` is the new ISR, if one is about to be applied. A broker with a
+    /// full disk may join only an ISR that is too small without it, because markers need `min.insync.replicas` too.
     pub(super) fn isr_candidates(&self, state: &mut State, isr: Option<&[NodeId]>) -> LiveBrokers {
         let min_isr = state.rules.min_isr.0;
         let isr = isr.or_else(|| state.leader().ok().map(|leader| leader.isr()));
@@ -343,7 +344,7 @@ impl Partition {
         let mut state = self.lock();
         let min_isr = state.rules.min_isr.0;
         state.leader().is_ok_and(|leader| {
-            // This node knows its own disk better than the metadata does.
+            // The leader's own disk is left out, because this node has newer information about it than the metadata.
             let is_full = |node: &&NodeId| **node != leader.node() && full.contains(node);
             let full = leader.isr().iter().filter(is_full).count();
             full > 0 && leader.isr().len() - full < min_isr
@@ -380,7 +381,8 @@ impl Partition {
         let Some(next) = leader.next_check() else {
             return;
         };
-        // The deadline only moves earlier. An early check is cheap, and otherwise every append would move it.
+        // The deadline only moves earlier, because otherwise every append would move it. A check that comes too early
+        // is cheap.
         if state.isr_check_at.is_none_or(|at| next < at) {
             let deadlines = &self.replication.deadlines;
             deadlines.set(state.isr_check_at, next, self.key());

@@ -1,5 +1,5 @@
-//! Reads for consumers and followers. Keeps I2: a consumer gets nothing at or above the high watermark,
-//! and neither gets a corrupt batch. Keeps I8: `read_committed` ends at the last stable offset.
+//! Reads for consumers and followers. Keeps I2: a consumer gets nothing at or above the high watermark, and neither
+//! consumers nor followers get a corrupt batch. Keeps I8: `read_committed` ends at the last stable offset.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(crate) struct ReadRequest {
 }
 
 impl ReadRequest {
-    /// For at least one batch, in memory.
+    /// Returns a request that copies at least one batch into memory.
     pub(crate) const fn copy(from: Offset, max_bytes: usize, isolation: IsolationLevel) -> Self {
         Self {
             from,
@@ -45,14 +45,14 @@ impl ReadRequest {
 pub(crate) enum Backlog {
     #[default]
     Empty,
-    /// At most this much, because it includes records that are not committed yet.
+    /// An upper bound in bytes, because it includes records that are not committed yet.
     Bytes(u32),
     /// There are records, but their file position is not known yet.
     Unlocated,
 }
 
 impl Backlog {
-    /// An upper bound.
+    /// Returns an upper bound on the size of the backlog.
     pub(crate) const fn bytes(self) -> usize {
         match self {
             Self::Empty => 0,
@@ -62,7 +62,7 @@ impl Backlog {
     }
 }
 
-/// Whole batches.
+/// The whole batches that a read returns.
 pub(crate) enum Records {
     Copied(Bytes),
     /// Sent from the page cache with `sendfile`.
@@ -77,7 +77,7 @@ impl Records {
         }
     }
 
-    /// Only for a read with [`ReadRequest::is_copied`].
+    /// Returns the batches in memory. Call this only for a read with [`ReadRequest::is_copied`].
     pub(crate) fn into_copy(self) -> Bytes {
         match self {
             Self::Copied(bytes) => bytes,
@@ -127,7 +127,7 @@ impl Partition {
         })
     }
 
-    /// Finds the position of a [`Backlog::Unlocated`].
+    /// Finds the file position of a [`Backlog::Unlocated`].
     pub(crate) async fn locate(&self, from: Offset) -> Option<ReadCursor> {
         let epoch = self.current_leader()?.epoch;
         let log = Arc::clone(&self.log);
@@ -151,7 +151,7 @@ impl Partition {
         }
     }
 
-    /// Where a read would find its records.
+    /// Returns where a read at `from` would find its records.
     pub(crate) fn read_source(&self, from: Offset, bytes_max: usize) -> ReadSource {
         if self.log.is_recent(from) {
             ReadSource::Recent
@@ -196,7 +196,7 @@ impl Partition {
         }
         match self.log.read_cached(from, request.max_bytes, upto) {
             Some(read) => Ok(Records::Copied(read.batches)),
-            // Boxed, so that the state of a fetch at the end of the log stays small.
+            // The future is boxed, so that the state of a fetch at the end of the log stays small.
             None => Box::pin(self.read_file(request, upto, positions.leader_epoch, throttle)).await,
         }
     }
@@ -216,11 +216,11 @@ impl Partition {
             && !self.log.is_recent(from)
         {
             if self.log.is_journal_busy() {
-                // Producers send nothing while they wait for a slow sync, but still count as active.
+                // Producers that wait for a slow sync send nothing, so a busy journal also counts as write activity.
                 throttle.note_write(self.replication.clock.now());
             }
             throttle.spend(records.len());
-            // A read from the disk starts the read-ahead, and this keeps it ahead of the consumer.
+            // A read from the disk starts the read-ahead. The hint below keeps the read-ahead in front of the consumer.
             let ahead = 2 * records.len();
             if let Records::ZeroCopy(region) = records
                 && self.log.needs_device(region.next_offset(), ahead)
@@ -237,8 +237,8 @@ impl Partition {
             read => read,
         };
         match read {
-            // The records were evicted or deleted since the fetch checked the partition. Its next check finds out
-            // which.
+            // The records were evicted or deleted since the fetch checked the partition. The fetch's next check finds
+            // out which of the two happened.
             Err(ReadError::OutOfRange { log_start, .. })
                 if from < log_start && self.tiering().is_some() =>
             {
@@ -248,7 +248,8 @@ impl Partition {
         }
     }
 
-    /// Gives up a slow read when the leader changes, so that the consumer of a hanging disk finds the new one.
+    /// Abandons a slow read when the leader changes, so that a consumer that waits for a hanging disk moves to the new
+    /// leader.
     async fn within_epoch<T>(
         &self,
         epoch: LeaderEpoch,
@@ -272,8 +273,8 @@ impl Partition {
         }
     }
 
-    /// Adds the aborted transactions to records that were read at `from` for `read_committed`. If the
-    /// log has changed since `positions`, the two might not match, and nothing is returned.
+    /// Adds the aborted transactions to records that were read at `from` for `read_committed`. Returns no records if
+    /// the log has changed since `positions` was taken, because the records and the transactions might not match.
     pub(crate) async fn with_aborted(
         &self,
         records: Records,
@@ -295,7 +296,7 @@ impl Partition {
         }
     }
 
-    /// As [`Self::with_aborted`], for batches in memory.
+    /// Like [`Self::with_aborted`], for batches in memory.
     pub(crate) async fn copy_with_aborted(
         &self,
         batches: Bytes,
@@ -316,8 +317,8 @@ impl Partition {
         code
     }
 
-    /// Replaces a copy that was just read from `offsets` by its file region, if the log can provide one.
-    /// That read has brought the batches into the page cache.
+    /// Replaces batches that were just copied from `offsets` with their file region, if the log can provide one. The
+    /// copying read has brought the batches into the page cache.
     pub(crate) fn prefer_zero_copy(&self, records: Records, offsets: Range<Offset>) -> Records {
         let Records::Copied(copy) = &records else {
             return records;
@@ -390,8 +391,8 @@ impl Partition {
         self.log.epoch_end(epoch)
     }
 
-    /// Reads intact records: here if they are in the page cache, else on a blocking thread, so that
-    /// a read from the disk never delays another client.
+    /// Reads intact records. Records in the page cache are read on this thread, and others on a blocking thread, so
+    /// that a read from the disk never delays another client.
     async fn read_checked(&self, request: ReadRequest, upto: Offset) -> Result<Records, ReadError> {
         let ReadRequest {
             from,

@@ -1,4 +1,4 @@
-//! How a partition stands on this node, for those who only look on.
+//! Read-only views of a partition's state on this node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,39 +8,40 @@ use chronik_types::{Instant, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 
 use super::{Partition, Role};
 
-/// A replica's part in its partition at one moment.
+/// A snapshot of a replica's role and offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicaStatus {
-    /// Whether this node leads.
+    /// Whether this node is the leader.
     pub leads: bool,
-    /// The leader epoch in which it leads or follows.
+    /// The leader epoch in which the replica leads or follows.
     pub leader_epoch: LeaderEpoch,
-    /// Of whoever leads: the state it leads by, which may be newer than the image shown.
+    /// On the leader: the partition epoch that it uses, which may be newer than the one in the published metadata
+    /// image.
     pub partition_epoch: Option<PartitionEpoch>,
-    /// Exclusive end of what this node knows to be committed.
+    /// The exclusive end of the records that this node knows to be committed.
     pub high_watermark: Offset,
-    /// Exclusive end of what `read_committed` consumers get from this node.
+    /// The exclusive end of the records that `read_committed` consumers get from this node.
     pub last_stable_offset: Offset,
-    /// How often this process has begun to rebuild the replica, which takes its high watermark back.
+    /// How often this process has begun to rebuild the replica. A rebuild moves the high watermark backwards.
     pub rebuilds: u64,
 }
 
 /// A partition's replica on a node.
 #[derive(Clone)]
 pub struct Replica {
-    /// Its log, which says whose it is.
+    /// The replica's log, which also identifies the partition.
     pub log: Arc<PartitionLog>,
-    /// `None` between two roles.
+    /// `None` while the replica is neither leader nor follower.
     pub status: Option<ReplicaStatus>,
-    /// Whether its topic is tiered and has a store, so that it may evict records.
+    /// Whether the topic is tiered and has a store, so that the replica may evict records.
     pub may_evict: bool,
 }
 
-/// What the commits of a partition wait for, as its leader knows.
+/// The leader's view of what delays a partition's commits.
 pub(crate) struct CommitWaits {
     /// The high watermark, if there are records above it.
     pub(crate) uncommitted_from: Option<Offset>,
-    /// Whether a write with `acks=all` waits.
+    /// Whether a write with `acks=all` is waiting for its commit.
     pub(crate) has_waiting_writes: bool,
     pub(crate) is_under_min_isr: bool,
     pub(crate) followers: Vec<FollowerLag>,
@@ -50,14 +51,14 @@ pub(crate) struct CommitWaits {
 pub(crate) struct FollowerLag {
     pub(crate) node: NodeId,
     pub(crate) time: Duration,
-    /// Whether the high watermark waits for it.
+    /// Whether the high watermark waits for this follower.
     pub(crate) is_awaited: bool,
-    /// Whether it fetches, and no throttle applies.
+    /// Whether the follower is fetching and the partition has no throttle.
     pub(crate) can_catch_up: bool,
 }
 
 impl CommitWaits {
-    /// The followers for which the high watermark has waited this long.
+    /// Returns the followers for which the high watermark has waited for at least `time`.
     pub(crate) fn awaited_for(&self, time: Duration) -> impl Iterator<Item = NodeId> {
         let late = self
             .followers
@@ -68,7 +69,7 @@ impl CommitWaits {
 }
 
 impl Partition {
-    /// `None` unless this node leads.
+    /// Returns what delays the partition's commits, or `None` unless this node is the leader.
     pub(crate) fn commit_waits(&self, now: Instant) -> Option<CommitWaits> {
         let state = self.lock();
         let Role::Leader(leader) = &state.role else {
@@ -89,7 +90,7 @@ impl Partition {
         })
     }
 
-    /// For the simulation, which compares the logs of replicas.
+    /// Exposes the replica to the simulation, which compares the logs of replicas.
     pub(crate) fn inspect(&self) -> Replica {
         Replica {
             status: self.status(),
@@ -98,7 +99,7 @@ impl Partition {
         }
     }
 
-    /// `None` between two roles.
+    /// Returns `None` while the replica is neither leader nor follower.
     pub(crate) fn status(&self) -> Option<ReplicaStatus> {
         let state = self.lock();
         match &state.role {

@@ -1,6 +1,6 @@
-//! What other layers may know of a partition's log, and its retention.
+//! The accessors through which other layers query a partition's log, and the log's retention.
 //!
-//! The log is private to `replica`, so that every append and truncation passes the replica state.
+//! The log is private to `replica`, so that every append and truncation goes through the replica state.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ pub(crate) struct CleanupStatus {
     /// `None` unless the topic is compacted.
     pub(crate) compaction: Option<Compaction>,
     pub(crate) next_deletion: Option<NextDeletion>,
-    /// On the leader of a tiered topic: the size of its records in the store, and where its own log starts.
+    /// On the leader of a tiered topic: the size of the records in the store, and the local log start offset.
     pub(crate) remote: Option<(u64, Offset)>,
 }
 
 /// Which record a search by time finds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TimeQuery {
-    /// The first one with this timestamp or a later one.
+    /// The first record with this timestamp or a later one.
     AtOrAfter(Timestamp),
-    /// The first one with the greatest timestamp.
+    /// The first record with the greatest timestamp.
     Greatest,
 }
 
@@ -54,17 +54,17 @@ impl Partition {
         }
     }
 
-    /// The number of compactions since the node's start; `None` while one runs.
+    /// Returns the number of compactions since the node started, or `None` while one is running.
     pub(crate) fn ended_compactions(&self) -> Option<u64> {
         self.log.ended_compactions()
     }
 
-    /// About the size of the records with these offsets on the disk.
+    /// Estimates the size on disk of the records with these offsets.
     pub(crate) fn bytes_within(&self, offsets: Range<Offset>) -> u64 {
         self.log.bytes_within(offsets)
     }
 
-    /// Bytes of this replica's segments.
+    /// The total size of this replica's segments.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.log.size_bytes()
     }
@@ -74,7 +74,7 @@ impl Partition {
         self.log.epoch_at(offset)
     }
 
-    /// May take long, so it is for the thread pool.
+    /// Lists the active producers. This may be slow, so call it on the thread pool.
     pub(crate) fn active_producers(&self) -> Vec<ActiveProducer> {
         self.log.producers()
     }
@@ -92,7 +92,8 @@ impl Partition {
         self.log.has_transaction_idle_since(time)
     }
 
-    /// The offset, timestamp and leader epoch of a record below `end`. Reads on a thread of the pool.
+    /// Returns the offset, timestamp and leader epoch of the record below `end` that matches `query`. The search runs
+    /// on a read thread.
     pub(crate) async fn find_by_time(
         &self,
         query: TimeQuery,
@@ -122,8 +123,8 @@ impl Partition {
         }
     }
 
-    /// Lets compaction reach an internal topic's newest records while the disk is full: such a topic
-    /// keeps growing into the reserve. Returns whether a checkpoint is needed for that.
+    /// Rolls an internal topic's active segment while the disk is full, so that compaction can reach the newest
+    /// records. Internal topics keep growing into the disk reserve. Returns whether a checkpoint is needed for that.
     pub(crate) fn roll_if_in_reserve(&self) -> Result<bool, LogError> {
         let limit = self.replication.disk_space.active_segment_bytes_max();
         match limit.filter(|_| self.topic.is_internal()) {
@@ -134,8 +135,8 @@ impl Partition {
         }
     }
 
-    /// Deletes committed segments that retention does not keep. A follower deletes only those below
-    /// its log start offset, which the leader sets, and so does every replica of a tiered partition.
+    /// Deletes committed segments that are past retention. A follower deletes only the segments below its log start
+    /// offset, which the leader sets. Every replica of a tiered partition also deletes only below its log start offset.
     pub(crate) async fn apply_retention(&self, now: Timestamp) -> Result<Retained, LogError> {
         self.log.note_committed(self.high_watermark());
         let is_tiered = self.store().is_some();

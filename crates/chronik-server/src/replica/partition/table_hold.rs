@@ -1,7 +1,9 @@
-//! Keeps the records that the topic's table lacks from compaction and retention (I21).
+//! Protects records from compaction and retention until they are in the topic's table (I21).
 //!
-//! Every replica holds them, because any may lead next. Until it has heard from the writer, it holds all. Like the backup's
-//! hold, this one ends without progress; it also ends on a filling disk. Absent: asking the writer (`tables/positions.rs`).
+//! Every replica keeps these records, because any replica may become the leader. A replica keeps all records until it
+//! learns the table's position from the table writer. Like the backup's hold, this hold times out if there is no
+//! progress; it also ends when the disk is nearly full. Absent: requesting the position from the writer
+//! (`tables/positions.rs`).
 
 use chronik_types::{Instant, Offset};
 
@@ -10,9 +12,9 @@ use crate::resources::disk_space::filling_margin;
 
 #[derive(Clone, Copy)]
 pub(super) struct TableHold {
-    /// The table has every record below.
+    /// The table has every record below this offset.
     position: Offset,
-    /// When the table last advanced, or lacked nothing.
+    /// When the table last advanced or was up to date.
     since: Instant,
     is_given_up: bool,
 }
@@ -35,7 +37,7 @@ impl Partition {
             .map_or(committed, |hold| hold.min(committed))
     }
 
-    /// Notes what the table's writer has reported.
+    /// Records the position that the table's writer has reported.
     pub(crate) fn set_table_position(&self, position: Offset) {
         let mut state = self.lock();
         if state.table.is_none_or(|hold| hold.position != position)
@@ -46,7 +48,8 @@ impl Partition {
     }
 
     /// Whether the disk is nearly full, and this log is large enough to matter. Removing records from a small log would
-    /// leave a gap in its table and free next to nothing. All such logs together take less than the space that is left.
+    /// leave a gap in its table and free almost no space. All small logs together are smaller than the remaining free
+    /// space.
     fn fills_disk(&self) -> bool {
         let disk = &self.replication.disk_space;
         disk.latest().is_some_and(|space| {
@@ -55,7 +58,7 @@ impl Partition {
         })
     }
 
-    /// The first offset that is kept for the table, if there is one that is waited for.
+    /// Returns the first offset that is kept for the table, or `None` if the topic has no table or the hold has ended.
     pub(crate) fn table_hold(&self) -> Option<Offset> {
         let Some(patience) = self.rules().table_patience else {
             self.lock().table = None;

@@ -4,8 +4,8 @@
 //!   start               log start                      manifest's end        log end
 //!     ├─ only in the store ─┼─ on the disks and in the store ─┼─ only on the disks ─┤
 //! ```
-//! Keeps I20: once its topic has a store, the log's start moves only in [`Partition::evict`], and the start that
-//! clients see only with a manifest. Only the leader knows that start, and only after it has read the manifest.
+//! Keeps I20: once the topic has a store, the local log start moves only in [`Partition::evict`], and the start that
+//! clients see moves only with a manifest. Only the leader knows that start, and only after it has read the manifest.
 //! Absent: the store (`remote`).
 
 use std::sync::Arc;
@@ -21,19 +21,19 @@ use chronik_variants::BrokenVariant;
 use super::{Partition, State};
 use crate::resources::disk_space::filling_margin;
 
-/// An import waits while more than a segment and this much is due for eviction.
+/// An import waits while the bytes due for eviction exceed one segment plus this amount.
 const IMPORT_SLACK_BYTES: u64 = 128 << 20;
-/// On a filling disk it waits while its partition has more than this.
+/// While the disk is filling up, an import also waits if its partition has more than this many local bytes.
 const IMPORT_SLACK_BYTES_MIN: u64 = 32 << 20;
 
-/// What a leader knows of its store.
+/// The leader's view of the partition in the store.
 #[derive(Default)]
 pub(super) struct Remote {
-    /// The greatest manifest; `None` until it is read.
+    /// The latest manifest; `None` until it has been read.
     manifest: Option<Arc<Manifest>>,
-    /// Clients have asked to delete the records below this offset.
+    /// Clients have requested the deletion of the records below this offset.
     trim_wanted: Offset,
-    /// Every later leader sees that the records below this offset are deleted.
+    /// The deletion of the records below this offset is durable, so every later leader sees it.
     trimmed: Offset,
 }
 
@@ -42,7 +42,7 @@ impl State {
         self.rules.tiering?.store
     }
 
-    /// What a leader tells clients as the log start offset, if it knows.
+    /// Returns the log start offset that a leader reports to clients, or `None` if it is not known yet.
     pub(super) fn start(&self, log_start: Offset) -> Option<Offset> {
         if self.store().is_none() || log_start == Offset::ZERO {
             return Some(log_start);
@@ -54,12 +54,13 @@ impl State {
         }
     }
 
-    /// The same for a follower, which may hear of an eviction before it hears of the topic's store.
+    /// Returns the log start offset that a follower reports to clients, if known. A follower may learn of an eviction
+    /// before it learns of the topic's store.
     pub(super) fn follower_start(&self, log_start: Offset) -> Option<Offset> {
         (self.rules.tiering.is_none() || log_start == Offset::ZERO).then_some(log_start)
     }
 
-    /// Notes a deletion for the next manifest. Returns whether it has records that no earlier one had.
+    /// Records a deletion for the next manifest. Returns whether it covers records that no earlier deletion covered.
     pub(super) fn request_trim(&mut self, start: Offset, log_start: Offset) -> bool {
         let before = self.remote.trim_wanted;
         self.remote.trim_wanted = before.max(start);
@@ -82,7 +83,7 @@ impl Partition {
         self.lock().store()
     }
 
-    /// The first offset that clients can read, in any role; `None` if only a manifest says.
+    /// Returns the first offset that clients can read, in any role, or `None` if only the manifest has that offset.
     pub(crate) fn known_start(&self) -> Option<Offset> {
         let log_start = self.log.offsets().log_start;
         let mut state = self.lock();
@@ -92,7 +93,8 @@ impl Partition {
         }
     }
 
-    /// As [`Self::known_start`], once the requested deletions are done; 0 if neither is known.
+    /// Returns what [`Self::known_start`] will be once the requested deletions are done, or 0 if the start is unknown
+    /// and no deletion is requested.
     pub(crate) fn promised_start(&self) -> Offset {
         (self.known_start().unwrap_or_default()).max(self.trim_wanted())
     }
@@ -101,7 +103,8 @@ impl Partition {
         self.lock().remote.trim_wanted
     }
 
-    /// The start that the next confirmed manifest must have, if a deletion or retention waits for one.
+    /// Returns the start offset that the next confirmed manifest must have, if a deletion or retention is waiting for a
+    /// manifest.
     pub(crate) fn unapplied_trim(&self) -> Option<Offset> {
         let log_start = self.log.offsets().log_start;
         let committed = self.high_watermark();
@@ -115,7 +118,7 @@ impl Partition {
             .then(|| remote.trim_wanted.max(stored))
     }
 
-    /// The manifest that the leader of a topic with a store knows.
+    /// Returns the manifest, if this node is the leader, the topic has a store, and the manifest has been read.
     pub(crate) fn manifest(&self) -> Option<Arc<Manifest>> {
         let mut state = self.lock();
         state.leader().ok()?;
@@ -123,7 +126,8 @@ impl Partition {
         state.remote.manifest.clone()
     }
 
-    /// The upload has read or stored the greatest manifest, while this node led without a break from `since` on.
+    /// Sets the latest manifest, which the upload has read or stored. It is ignored unless this node has led without
+    /// interruption from the epoch `since`.
     pub(crate) fn set_manifest(&self, since: LeaderEpoch, manifest: Arc<Manifest>) {
         let mut state = self.lock();
         if state.led_since == since {
@@ -132,7 +136,8 @@ impl Partition {
         }
     }
 
-    /// As [`Self::set_manifest`] for a reader, whose manifest does not replace the upload's. Returns the one to use.
+    /// Like [`Self::set_manifest`], but for a reader, whose manifest does not replace the upload's. Returns the
+    /// manifest to use.
     pub(crate) fn offer_manifest(
         &self,
         since: Option<LeaderEpoch>,
@@ -145,7 +150,7 @@ impl Partition {
         }
     }
 
-    /// Evicted records have been loaded, or cannot be.
+    /// Wakes the waiting fetches after a load of evicted records has succeeded or failed.
     pub(crate) fn wake_fetches(&self) {
         self.lock().wake_fetches();
     }
@@ -164,15 +169,16 @@ impl Partition {
             .await
     }
 
-    /// The end of what the local retention does not keep; `None` if the topic does not evict.
+    /// Returns the end offset of the records that are past the local retention, or `None` if the topic does not evict.
     pub(crate) fn evictable(&self, now: Timestamp, is_short_of_space: bool) -> Option<Offset> {
         let keep = self.tiering()?.local?;
         Some(self.log.evictable(now, keep, is_short_of_space))
     }
 
-    /// Whether an import should wait, so that it needs no more disk than the local retention.
+    /// Whether an import should wait for eviction, so that it needs no more disk space than the local retention.
     ///
-    /// Records behind an open transaction do not count, because only the import can bring its marker.
+    /// Records after the start of an open transaction do not count, because only the import can append that
+    /// transaction's marker.
     pub(crate) fn awaits_eviction(&self, now: Timestamp) -> bool {
         let (Some(due), Ok(positions)) = (self.evictable(now, false), self.positions(None)) else {
             return false;
@@ -186,11 +192,11 @@ impl Partition {
                 && self.log.bytes_within(Offset::ZERO..stable) > IMPORT_SLACK_BYTES_MIN)
     }
 
-    /// Drops the records below `end` from all replicas. Every later leader must see a manifest that has them, or
-    /// has deleted them, and that starts at `start` or later.
+    /// Drops the records below `end` from all replicas. The caller guarantees that every later leader sees a manifest
+    /// that starts at `start` or later, and that has either stored or deleted these records.
     pub(crate) fn evict(&self, start: Offset, end: Offset) {
         let end = end.min(self.high_watermark());
-        // A log that is busy is evicted in the next pass.
+        // If the log is busy, its records are evicted in the next pass.
         if let Ok(has_moved) = self.log.begin_log_start(end) {
             let mut state = self.lock();
             state.remote.trimmed = state.remote.trimmed.max(start);

@@ -9,8 +9,8 @@ use chronik_types::TransactionMarker;
 use super::{Append, Partition, ProduceError};
 
 impl Partition {
-    /// Call this before asking the coordinator, and append with the guard. `None` if the producer's
-    /// transaction is open here, so that the coordinator need not be asked.
+    /// Call this before verifying the transaction with the coordinator, and append with the returned guard. Returns
+    /// `None` if the producer's transaction is already open on this partition, so that no verification is needed.
     pub(crate) fn begin_verification(
         &self,
         write: TransactionalWrite,
@@ -21,8 +21,8 @@ impl Partition {
         guard.map_err(ProduceError::Log)
     }
 
-    /// Appends a marker, which is complete once the high watermark has passed it. The disk's reserve
-    /// does not apply: a transaction that cannot end would block consumers and compaction.
+    /// Appends a marker, which is complete once the high watermark has passed it. A marker is accepted regardless of
+    /// the disk reserve, because a transaction that cannot end would block consumers and compaction.
     pub(crate) fn append_marker(&self, marker: &TransactionMarker) -> Result<Append, ProduceError> {
         let now = self.replication.clock.latest_wall();
         self.append(Acks::All, |log, leadership| {

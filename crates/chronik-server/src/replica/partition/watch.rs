@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use super::Partition;
 
-/// A fetch or a fetch session: woken when any of its partitions has something new.
+/// The waiter of a fetch or a fetch session, which is woken when any of its partitions changes.
 #[derive(Debug, Default)]
 pub(crate) struct FetchWaiter {
     notify: Notify,
@@ -17,7 +17,7 @@ pub(crate) struct FetchWaiter {
 }
 
 impl FetchWaiter {
-    /// Waits for a wake-up. One that came earlier counts.
+    /// Waits for a wake-up. Returns at once if one arrived before the call.
     pub(crate) async fn woken(&self) {
         self.notify.notified().await;
     }
@@ -55,7 +55,8 @@ impl Watch {
         self.partition.upgrade()
     }
 
-    /// Marks `index` at the partition's next change. The caller reads the offsets afterwards, and so misses no change.
+    /// Registers `waiter`, so that `index` is marked at the partition's next change. The caller reads the offsets
+    /// afterwards, and so misses no change.
     pub(crate) fn arm(&self, waiter: &Arc<FetchWaiter>, index: usize) -> Option<Arc<Partition>> {
         let partition = self.partition()?;
         partition

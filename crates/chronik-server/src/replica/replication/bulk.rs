@@ -1,4 +1,4 @@
-//! Tells replication that is slow because it moves much data from replication that is stalled.
+//! Distinguishes replication that is slow because it moves a lot of data from replication that is stalled.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use chronik_io::sync::Mutex;
 use chronik_types::{Instant, NodeId};
 
-/// A transfer of this many bytes within [`SPAN`] is getting work done, on any machine.
+/// A transfer that moves this many bytes within [`SPAN`] counts as making progress, on any machine.
 const BYTES_MIN: usize = 4 << 20;
 const SPAN: Duration = Duration::from_secs(5);
 
@@ -19,7 +19,7 @@ pub(crate) struct BulkTransfers(Mutex<BTreeMap<Transfer, Meter>>);
 pub(crate) enum Transfer {
     /// All records that a follower has received from this node.
     To(NodeId),
-    /// The records that this node receives after they were committed without it.
+    /// The records that this node receives after they were committed without its replica.
     CatchUp,
 }
 
@@ -46,7 +46,7 @@ impl BulkTransfers {
         }
     }
 
-    /// The bytes that were sent to all followers since the start.
+    /// The bytes that this node has sent to all followers since it started.
     pub(crate) fn sent(&self) -> u64 {
         self.0
             .lock()

@@ -21,7 +21,7 @@ impl Deadlines {
         self.queue.lock()
     }
 
-    /// `before` is the deadline that the partition had, which this one replaces.
+    /// Sets a partition's deadline to `at`, replacing its previous deadline `before`.
     pub(crate) fn set(&self, before: Option<Instant>, at: Instant, key: TopicIdPartition) {
         let mut queue = self.lock();
         if let Some(before) = before {
@@ -33,7 +33,7 @@ impl Deadlines {
         }
     }
 
-    /// The partitions with a deadline. They include every one that has begun to wait for a follower.
+    /// Returns the partitions with a deadline, which include every partition that has begun to wait for a follower.
     pub(crate) fn partitions(&self) -> Vec<TopicIdPartition> {
         self.lock().iter().map(|(_, key)| *key).collect()
     }

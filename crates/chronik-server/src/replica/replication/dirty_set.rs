@@ -42,7 +42,7 @@ impl<K: Ord> DirtySet<K> {
         std::mem::take(&mut *self.lock())
     }
 
-    /// Returns when something may have been marked since this last returned.
+    /// Waits until a key may have been marked since the previous call returned.
     pub(crate) async fn marked(&self) {
         self.wake.notified().await;
     }

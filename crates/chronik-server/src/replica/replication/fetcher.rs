@@ -39,13 +39,13 @@ const UNCONFIRMED_BYTES_MAX: u64 = 256 << 10;
 
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
-/// How soon a grant that was withheld for the journal is considered again.
+/// How soon the fetcher checks the journal again after it has withheld a grant because the journal was nearly full.
 const JOURNAL_POLL: Duration = Duration::from_millis(50);
 
 /// The partitions that are replicated from one leader.
 #[derive(Default)]
 pub(crate) struct Source {
-    /// Weak, because each partition holds its source.
+    /// The references are weak, because each partition holds its source.
     partitions: Mutex<BTreeMap<TopicIdPartition, Weak<Partition>>>,
     /// The partitions with new metadata or a new durable end.
     pub(crate) dirty: DirtySet<TopicIdPartition>,
@@ -87,7 +87,7 @@ struct Windows {
 }
 
 impl Windows {
-    /// `None` below feature level 24.
+    /// Returns the window of one connection in bytes, or `None` below feature level 24.
     fn of_connection(&self) -> Option<u32> {
         let bytes = Window::bytes_max(
             *self.memory_budget.get()?,
@@ -112,7 +112,7 @@ impl Fetchers {
         }
     }
 
-    /// From now on, each fetcher sends a window and keeps several requests parked at its leader.
+    /// Makes each fetcher send a flow-control window and keep several requests parked at its leader from now on.
     pub(crate) fn enable_windows(&self, memory_budget: impl FnOnce() -> usize) {
         self.windows.memory_budget.get_or_init(memory_budget);
     }
@@ -146,7 +146,7 @@ impl Fetchers {
         }
     }
 
-    /// Stops all fetchers for good. Later metadata starts no new ones.
+    /// Stops all fetchers permanently. Later metadata starts no new ones.
     pub(crate) fn stop(&self) {
         let mut running = self.running.lock();
         for (_, running) in running.take().into_iter().flatten() {
@@ -191,14 +191,14 @@ struct Session {
     in_flight: VecDeque<TransportFuture>,
     /// Whether any response has arrived.
     has_response: bool,
-    /// When the leader is to get the grant that a throttle withheld from the last request.
+    /// When to send the leader the grant that a throttle withheld from the last request.
     grant_at: Option<Instant>,
-    /// Where the first request went.
+    /// The address to which the first request was sent.
     address: Option<String>,
-    /// The bytes of records received so far, and at the time of the last request.
+    /// The bytes of records received so far. `at_last_request` is this count at the time of the last request.
     received: u64,
     at_last_request: u64,
-    /// By partition and log end offset.
+    /// The backlog appends that are not synced yet, each identified by its partition and log end offset.
     unsynced: Unsynced<(TopicIdPartition, Offset)>,
     /// Whether to send a request although no partition has changed. The leader may be waiting for a grant or a
     /// confirmation.
@@ -208,7 +208,7 @@ struct Session {
 impl Fetcher {
     async fn run(self, mut share: ThrottleShare) {
         let (mut pause, mut has_logged) = (RETRY_MIN, false);
-        // Kept across connections, because nothing else resumes a paused partition.
+        // The pauses are kept across connections, because nothing else resumes a paused partition.
         let mut pauses = BTreeSet::new();
         loop {
             let mut session = Session {
@@ -218,7 +218,8 @@ impl Fetcher {
             };
             let why = self.replicate(&mut session, &mut share).await;
             pauses = session.pauses;
-            // Records must not go to parked requests whose responses no one reads.
+            // Closes the connection, so that the leader sends no records to parked requests whose responses would never
+            // be read.
             self.peers.hang_up(self.leader, Channel::Replication);
             if session.has_response {
                 (pause, has_logged) = (RETRY_MIN, false);
@@ -252,13 +253,13 @@ impl Fetcher {
                 let mut request = session.request(self);
                 // A connection without partitions is polled too, so that it is known to work at the next failover.
                 let is_in_use = !session.streams.is_empty() || session.has_response;
-                // Reports of synced offsets keep enough requests parked most of the time. Empty requests make up the
-                // rest.
+                // The requests that report synced offsets usually keep enough requests parked. Empty requests are sent
+                // when they do not.
                 let sends_empty_request =
                     is_in_use && (session.in_flight.len() < parked_min || session.needs_request);
                 let is_grant_due = session.grant_at.is_some_and(|at| at <= now);
                 if !request.is_empty() || sends_empty_request || is_grant_due {
-                    // Before the grant is taken, so that a withheld grant always has a timer.
+                    // The time is computed before the grant, so that a withheld grant always has a timer.
                     session.grant_at = share.next_turn(now, ThrottleSet::RECEIVING);
                     request.grant = share.grant(now);
                     if session.is_journal_short_of_room() {
@@ -374,7 +375,7 @@ impl Session {
                         offsets,
                     });
                 }
-                // It is marked again when its log has been changed or a pause is over.
+                // The partition is marked again when its log change or its pause has ended.
                 (Some(_), NextFetch::Later) => {}
                 (_, NextFetch::Elsewhere) | (None, _) => {
                     if let Some(stream) = self.streams.remove(&key) {
@@ -424,7 +425,8 @@ impl Session {
         let parts = decode_parts(bytes).map_err(|error| error.to_string())?;
         self.has_response = true;
         let (leader, now) = (fetcher.leader, fetcher.env.clock.now());
-        // A response without records needs a new request, unless the leader sent it because too many were parked.
+        // A response without records is replaced with a new request, unless the leader sent it because too many
+        // requests were parked.
         let has_window = fetcher.windows.memory_budget.get().is_some();
         self.needs_request |= has_window
             && parts.iter().all(|part| part.records.is_empty())
@@ -458,7 +460,8 @@ impl Session {
             let after = stream
                 .partition
                 .on_fetch_response(leader, stream.epoch, &part);
-            // A leader whose disk has the wrong bit hands over. If it sends the batch intact, the link has changed it.
+            // A leader that has the corrupt batch on its disk hands over the leadership. So if the same leader now
+            // sends the batch intact, the network had corrupted it.
             if after == AfterFetch::Appended && stream.corrupt_in.take() == Some(stream.epoch) {
                 fetcher.peers.corrupt_messages().add(leader);
             }
@@ -466,13 +469,13 @@ impl Session {
                 stream.corrupt_in = Some(stream.epoch);
             }
             match after {
-                // A throttled backlog goes on with the next request, which must not wait for a sync.
+                // A throttled backlog continues only with the next request, so that request must not wait for a sync.
                 AfterFetch::Appended if awaits_sync && is_backlog => {
                     self.unsynced
                         .push((key, log.offsets().log_end), position, part.records.len());
                     self.changed.insert(key);
                 }
-                // Only the synced offset counts, and its sync marks the partition.
+                // The leader uses only the synced offset, and the sync marks the partition when it completes.
                 AfterFetch::Appended if awaits_sync => {}
                 AfterFetch::Appended => {
                     self.changed.insert(key);

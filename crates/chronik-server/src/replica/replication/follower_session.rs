@@ -34,16 +34,17 @@ use crate::peer::frame::Reply;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{FollowerHandle, Partition, ReplicaFetchError};
 
-/// The most parked requests of a follower that has a window.
+/// The maximum number of parked requests for a follower that sends a window.
 pub(super) const PARKED_MAX: usize = 64;
-/// The most bytes of one partition in a response, so that it cannot starve the others.
+/// The maximum bytes of one partition in a response, so that one partition cannot starve the others.
 const PARTITION_BYTES: usize = 1 << 20;
 /// An idle connection gets an empty response this often, which shows that it works.
 const KEEPALIVE: Duration = Duration::from_secs(1);
-/// After this long without a request, all parked ones are answered. If the follower's requests no longer arrive, it then
-/// notices the silence and reconnects. One response a second would hide that for a minute.
+/// After this long without a request, the leader responds to all parked requests. If the follower's requests no longer
+/// arrive, the follower then gets no more responses, notices that, and reconnects. Otherwise one keepalive response a
+/// second would hide the failure for a minute.
 const REQUEST_SILENCE_MAX: Duration = Duration::from_millis(2500);
-/// How long a new high watermark or log start offset waits for records to travel with.
+/// How long a new high watermark or log start offset is delayed, so that it can be sent together with records.
 const OFFSETS_DELAY: Duration = Duration::from_millis(50);
 
 /// A request with its correlation id.
@@ -60,13 +61,14 @@ struct Stream {
     next: Offset,
     /// The high watermark and the log start offset that the follower knows.
     known_offsets: (Offset, Offset),
-    /// The removal offset of the last notice without records, and whether it called the follower stale.
+    /// The removal offset in the last cleanup notice that was sent without records, and whether that notice declared
+    /// the follower stale.
     notified: Option<(Offset, bool)>,
     /// When a read last reached the log end.
     caught_up_at: Option<Instant>,
     /// Whether any records were sent.
     has_sent: bool,
-    /// False if its last read reached the log end.
+    /// False if the stream's last read reached the log end.
     may_be_behind: bool,
     /// The log end offset when the stream began.
     backlog_end: Offset,
@@ -89,7 +91,7 @@ struct Session {
     backlog: Backlog,
 }
 
-/// Serves a follower's node until its requests end.
+/// Serves a follower's connection until its request channel closes.
 pub(crate) async fn serve(
     replicas: Arc<ReplicaManager>,
     follower: NodeId,
@@ -115,7 +117,8 @@ pub(crate) async fn serve(
     let mut reading: Option<Reading> = None;
     let mut keepalive_at = clock.now() + KEEPALIVE;
     let mut last_request_at = clock.now();
-    // When new offsets are sent without records. Until then they wake no task.
+    // The time at which new offsets are sent even without records. Until then, further offset changes do not wake this
+    // task.
     let mut offsets_at = None;
     loop {
         let now = clock.now();
@@ -152,7 +155,7 @@ pub(crate) async fn serve(
                 }
             }
         }
-        // Before the turn is started, so that a throttled turn always has a timer.
+        // The time is computed before the turn is started, so that a throttled turn always has a timer.
         let turn = session.backlog.next_turn(now);
         reading = reading.or_else(|| session.start_turn(now));
         let read = async {
@@ -165,7 +168,7 @@ pub(crate) async fn serve(
         let deadline = offsets_at.map_or(keepalive_at, |at| at.min(keepalive_at));
         tokio::select! {
             biased;
-            // First, because on a busy connection another branch is always ready.
+            // This branch comes first, because on a busy connection another branch is always ready and would starve it.
             read = read => {
                 session.backlog.read = Some(read);
                 reading = None;
@@ -404,7 +407,7 @@ impl Stream {
         }
     }
 
-    /// The next records, and whether there are more; `None` if there are none.
+    /// Reads the stream's next records. Returns them and whether more follow, or `None` if there are no records.
     async fn read(
         &mut self,
         left: usize,
@@ -431,7 +434,8 @@ impl Stream {
             self.partition.name(),
             read.next_offset
         );
-        // After the read, so that the notice covers whatever compaction has removed from these records.
+        // The notice is taken after the read, so that it covers everything that compaction has removed from these
+        // records.
         let cleanup = self.partition.cleanup_notice(self.follower)?;
         self.next = read.next_offset;
         self.has_sent = true;

@@ -31,7 +31,7 @@ impl Proposals {
         self.wake.notify_one();
     }
 
-    /// Waits for a proposal, then takes those that are queued, as many as one request may have.
+    /// Waits for a proposal, then takes as many queued proposals as fit in one request.
     pub(crate) async fn take(&self) -> Waiting {
         loop {
             let taken: Waiting = {

@@ -1,16 +1,17 @@
-//! Brokers that have stopped to serve a moment ago.
+//! Brokers that were fenced a moment ago, and that Metadata responses still list.
 //!
-//! Each node counts from when it applied the entry that fenced them, which all nodes do within
-//! milliseconds: so all name them, and all cease to.
+//! Each node measures the time from when it applied the entry that fenced the broker. All nodes apply that entry within
+//! milliseconds, so they all stop listing the broker at about the same time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_types::{BrokerEpoch, Instant, NodeId};
 
-/// How long clients are told of such a broker. librdkafka gives up one that it is told of no more together
-/// with what it just sends elsewhere, and looks again after a second. It may also ask for the first time only
-/// a second after it lost the leader, where it knew nobody else by then: so a second would be too short.
+/// How long a fenced broker is still advertised to clients. librdkafka drops an unlisted broker together with the
+/// partitions that it is moving to other brokers, and retries those only after a second. If librdkafka knew no other
+/// broker when it lost the leader, its first Metadata request may also come only a second later, so one second would be
+/// too short.
 const STILL_TOLD: Duration = Duration::from_millis(1200);
 
 /// The brokers that were fenced a moment ago.
@@ -18,7 +19,8 @@ const STILL_TOLD: Duration = Duration::from_millis(1200);
 pub(super) struct RecentlyFenced(BTreeMap<NodeId, Instant>);
 
 impl RecentlyFenced {
-    /// Those that serve were `before` and are `live` now.
+    /// Records the brokers that have just been fenced. `before` and `live` are the active brokers before and after a
+    /// metadata change.
     pub(super) fn note(
         &mut self,
         before: &BTreeMap<NodeId, BrokerEpoch>,
@@ -30,7 +32,7 @@ impl RecentlyFenced {
             .retain(|node, at| !live.contains_key(node) && now.since(*at) < STILL_TOLD);
     }
 
-    /// Whether clients are to be told of this one still.
+    /// Whether this fenced broker is still advertised to clients.
     pub(super) fn has(&self, node: NodeId, now: Instant) -> bool {
         let at = self.0.get(&node);
         at.is_some_and(|at| now.since(*at) < STILL_TOLD)

@@ -34,7 +34,7 @@ pub(crate) use replicas::{ThrottleLists, ThrottledReplicas};
 
 use super::wire::Grant;
 
-/// One of a node's rates.
+/// One of a node's replication throttles.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Throttle {
     /// `leader.replication.throttled.rate`
@@ -93,7 +93,7 @@ impl ThrottleSet {
     }
 }
 
-/// The rates of a node, shared by all its replication connections.
+/// The rate limiters of a node, shared by all its replication connections.
 #[derive(Debug, Default)]
 pub(crate) struct Throttles {
     limiters: Mutex<[RateLimiter; 4]>,
@@ -118,8 +118,8 @@ impl Throttles {
         }
     }
 
-    /// Which of a replica's throttles apply to records that were written after its copy began. The default rate of moves
-    /// does not, or a partition with a higher write rate would never catch up.
+    /// Returns the throttles of a replica that apply to records written after its replication began. The default rate
+    /// for moves does not apply to them, because otherwise a partition with a higher write rate would never catch up.
     pub(crate) fn of_new_records(&self, throttles: ThrottleSet) -> ThrottleSet {
         if self.has_default_move_rate.load(Ordering::Relaxed) {
             return throttles.intersection(
@@ -163,7 +163,8 @@ impl ThrottleShare {
         }
     }
 
-    /// The bytes that a leader may send now under one throttle; a follower without a grant takes any.
+    /// Returns the bytes that a leader may send now under one throttle. A follower that sends no grant accepts any
+    /// amount.
     pub(crate) fn allowance(
         &self,
         now: Instant,
@@ -177,7 +178,7 @@ impl ThrottleShare {
         }
     }
 
-    /// What a follower lets its leader send now.
+    /// Returns the grant: the throttled bytes that this follower lets its leader send now.
     pub(crate) fn grant(&self, now: Instant) -> Option<Grant> {
         let may_grant = self.throttles.may_grant.load(Ordering::Relaxed);
         may_grant.then(|| Grant {
@@ -199,7 +200,7 @@ impl ThrottleShare {
         }
     }
 
-    /// The first time after `now` at which one of these throttles ends this connection's wait.
+    /// Returns the first time after `now` at which one of these throttles lets this connection continue.
     pub(crate) fn next_turn(&self, now: Instant, throttles: ThrottleSet) -> Option<Instant> {
         let mut limiters = self.throttles.limiters.lock();
         let slots = throttles.iter().map(|throttle| throttle as usize);

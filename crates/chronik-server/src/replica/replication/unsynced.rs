@@ -1,16 +1,16 @@
 //! The backlog that a follower has appended and not yet synced.
 //!
-//! All partitions share the journal, so in-sync ones wait behind these bytes. The follower confirms only the first few
-//! of them, which makes its leader send at the pace of the disk.
+//! All partitions share the journal, so writes to in-sync partitions wait behind these bytes. The follower confirms
+//! only the first few MiB of them, which makes its leader send at the pace of the follower's disk.
 
 use std::collections::VecDeque;
 
-/// Enough to keep the disk busy.
+/// The unsynced bytes that may be confirmed, which are enough to keep the disk busy.
 const CONFIRMED_BYTES_MAX: usize = 4 << 20;
 
-/// `T` identifies an append.
+/// The appends that wait for a sync. `T` identifies an append.
 pub(super) struct Unsynced<T> {
-    /// Each with the bytes that the connection had received before its response, and its own.
+    /// Each append, the bytes that the connection had received before the append's response, and the append's size.
     appends: VecDeque<(T, u64, usize)>,
 }
 

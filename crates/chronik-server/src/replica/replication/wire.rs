@@ -41,19 +41,19 @@ pub(crate) struct ReplicaFetchRequest {
     pub(crate) begin: Vec<Begin>,
     /// The follower's new offsets in open streams, by index.
     pub(crate) offsets: Vec<(u32, FollowerOffsets)>,
-    /// The indexes of the partitions that it no longer replicates from this leader.
+    /// The indexes of the partitions that the follower no longer replicates from this leader.
     pub(crate) end: Vec<u32>,
     pub(crate) grant: Option<Grant>,
-    /// With it, the leader parks several requests.
+    /// The flow-control window. If there is one, the leader parks several requests.
     pub(crate) window: Option<Window>,
 }
 
 /// Limits the bytes of records in flight to the follower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Window {
-    /// The bytes of records that the follower confirms, since the connection was opened.
+    /// The total bytes of records that the follower confirms, counted from when the connection was opened.
     pub(crate) received: u64,
-    /// The most unconfirmed bytes. The in-sync partitions and the backlogs each have this limit.
+    /// The limit on unconfirmed bytes. It applies separately to the in-sync partitions and to the backlogs.
     pub(crate) bytes: u32,
 }
 
@@ -61,19 +61,19 @@ impl Window {
     /// The lowest limit, and the size of a response to a request without a window.
     pub(crate) const BYTES_MIN: usize = 4 << 20;
 
-    /// The limit for each of `connections`, which share a quarter of the memory budget.
+    /// Returns the window limit for each of `connections`, which share a quarter of the memory budget.
     pub(crate) fn bytes_max(memory_budget: usize, connections: usize) -> usize {
         (memory_budget / 4 / connections.max(1)).max(Self::BYTES_MIN)
     }
 }
 
-/// The most bytes of throttled replicas that the follower takes in one response. Above 0, the first
-/// batch passes whatever its size. Each request replaces the grant of the one before.
+/// The maximum bytes of throttled replicas that the follower accepts in one response. If the grant is above 0, the
+/// first batch is sent regardless of its size. Each request's grant replaces the previous one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Grant {
-    /// Under `follower.replication.throttled.rate`.
+    /// The bytes that `follower.replication.throttled.rate` allows.
     pub(crate) follower_bytes: u32,
-    /// Under `chronik.moves.bytes.per.second`.
+    /// The bytes that `chronik.moves.bytes.per.second` allows.
     pub(crate) move_bytes: u32,
 }
 
@@ -101,7 +101,8 @@ pub(crate) struct Begin {
 pub(crate) struct FollowerOffsets {
     pub(crate) log_start: Offset,
     pub(crate) log_end: Offset,
-    /// The end of the synced records. In `quorum-memory`: zero while a backlog is still to be synced, else `None`.
+    /// The end of the synced records. With `quorum-memory`, it is zero while a backlog is not synced yet, and otherwise
+    /// `None`.
     pub(crate) durable_end: Option<Offset>,
     pub(crate) high_watermark: Offset,
     pub(crate) cleanup: CleanupReport,
@@ -145,7 +146,7 @@ impl ReplicaFetchRequest {
         self.begin.is_empty() && self.offsets.is_empty() && self.end.is_empty()
     }
 
-    /// Whether it refers to earlier messages of its connection.
+    /// Whether the request depends on earlier messages on its connection.
     pub(crate) fn continues_session(&self) -> bool {
         !self.offsets.is_empty() || self.window.is_some_and(|window| window.received > 0)
     }
@@ -271,14 +272,14 @@ fn offset(r: &mut Reader<'_>) -> Result<Offset, DecodeError> {
     Ok(Offset::new(r.i64()?))
 }
 
-/// As [`encode_parts`], with the positions of the large batches' payloads in the response. The follower verifies those
-/// with each batch's CRC, so the frame's checksum leaves them out. It covers the headers, whose base offset and leader
-/// epoch have no other.
+/// Like [`encode_parts`], but also returns the positions of the large batches' payloads in the response. The follower
+/// verifies those payloads with each batch's CRC, so the frame's checksum leaves them out. The frame's checksum does
+/// cover the batch headers, because no other checksum protects their base offset and leader epoch.
 pub(crate) fn encode_response(
     parts: Vec<ReplicaFetchPartition>,
 ) -> (Vec<Bytes>, Vec<Range<usize>>) {
     const HEADER_BYTES: usize = 61;
-    /// A smaller batch is checksummed faster than it is listed.
+    /// Checksumming a smaller batch is faster than listing it as an exception.
     const LARGE_BYTES: usize = 1024;
     let mut payloads = Vec::new();
     let mut position = 0;
@@ -338,7 +339,7 @@ fn encode_notices(parts: &[ReplicaFetchPartition]) -> Bytes {
     w.bytes.into()
 }
 
-/// The notices with the positions of their parts.
+/// Decodes the notices, each with the position of its part in the response.
 fn decode_notices(bytes: &[u8]) -> Result<Vec<(usize, CleanupNotice)>, DecodeError> {
     if bytes.is_empty() {
         return Ok(Vec::new());

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use chronik_types::Instant;
 
-/// Record errors listed in one response.
+/// The maximum number of record errors listed in one response.
 const ERRORS_MAX: usize = 1_000;
 
 /// How long a request waits for codec memory: the default of `request.timeout.ms`.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Bytes decompressed on a worker thread before its other connections get a turn.
+/// How many bytes are decompressed on a worker thread before the task yields to the thread's other connections.
 const YIELD_BYTES: usize = 64 << 10;
 
 /// What one Produce request may still use for validation.
@@ -21,16 +21,16 @@ const YIELD_BYTES: usize = 64 << 10;
 pub(crate) struct Allowance {
     /// Record errors that may still be listed.
     pub(crate) errors: usize,
-    /// After this, a batch that would wait for codec memory is refused.
+    /// After this time, a batch that would have to wait for codec memory is refused.
     pub(crate) deadline: Instant,
-    /// The bytes of all batches, which stay in memory while any of them waits.
+    /// The total size of the request's batches, which all stay in memory while any of them waits.
     pub(crate) request_bytes: usize,
-    /// Decompressed since the last yield.
+    /// The bytes decompressed since the last yield.
     inline_bytes: usize,
 }
 
 impl Allowance {
-    /// For a request that starts `now`.
+    /// Returns the allowance of a request that starts at `now`.
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             errors: ERRORS_MAX,
@@ -40,13 +40,13 @@ impl Allowance {
         }
     }
 
-    /// The same for a request whose batches have this size together.
+    /// Sets the total size of the request's batches.
     pub(crate) const fn with_request_bytes(mut self, bytes: usize) -> Self {
         self.request_bytes = bytes;
         self
     }
 
-    /// Counts bytes decompressed on the worker thread, and yields it after enough of them.
+    /// Counts bytes decompressed on the worker thread, and yields to other tasks after [`YIELD_BYTES`].
     pub(super) async fn spend_inline(&mut self, bytes: usize) {
         self.inline_bytes = self.inline_bytes.saturating_add(bytes);
         if self.inline_bytes >= YIELD_BYTES {

@@ -1,8 +1,9 @@
-//! Validates the batches of another cluster, and gives them producers that cannot collide with this one's.
+//! Validates batches imported from another cluster, and rewrites their producer ids so that they cannot collide with
+//! this cluster's.
 //!
-//! Both clusters count producer ids from 0, so a copied id would make a new producer's batches look like
-//! duplicates. A transactional batch needs its id to find its marker, and gets [`ProducerId::IMPORTED_BIT`] added.
-//! Any other batch loses its producer. Absent: the topic's rules for new records.
+//! Both clusters count producer ids from 0, so an unchanged id would make a new producer's batches look like
+//! duplicates. A transactional batch needs its id to be matched with its marker, so it keeps the id with
+//! [`ProducerId::IMPORTED_BIT`] set. Any other batch loses its producer id. Absent: the topic's rules for new records.
 
 use std::fmt;
 
@@ -17,7 +18,7 @@ use chronik_types::ProducerId;
 
 use super::{Allowance, INLINE_UNCOMPRESSED_BYTES};
 
-/// Leaves room for the offsets of later writes.
+/// The limit on imported offsets, which leaves enough offsets for later writes.
 const OFFSET_MAX: i64 = 1 << 62;
 
 /// Why batches are not imported.
@@ -40,7 +41,7 @@ impl fmt::Display for InvalidImport {
     }
 }
 
-/// Returns the bytes to store. The first batch must not begin before `log_end`.
+/// Validates the batches and returns the bytes to store. The first batch must not begin before `log_end`.
 pub(crate) async fn validate_imported(
     records: &Bytes,
     mut log_end: i64,
@@ -90,7 +91,7 @@ fn check_header(header: &BatchHeader, batch: &[u8], log_end: i64) -> Result<(), 
     }
 }
 
-/// Reads every record, and returns their decompressed bytes.
+/// Reads every record, and returns their decompressed size.
 async fn read_records(
     header: &BatchHeader,
     batch: &Bytes,

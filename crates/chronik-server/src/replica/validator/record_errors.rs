@@ -13,7 +13,7 @@ const NO_TIMESTAMP: i64 = -1;
 /// What is wrong with one record of a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct RecordError {
-    /// Its position in the batch, from 0.
+    /// The record's position in the batch, from 0.
     pub(crate) index: i32,
     pub(crate) message: String,
 }
@@ -22,13 +22,13 @@ pub(crate) struct RecordError {
 #[derive(Clone, Debug)]
 pub(super) struct RecordChecker {
     keys_required: bool,
-    /// Applies only to compressed batches.
+    /// The size limit of a record, which applies only to compressed batches.
     record_bytes_max: usize,
     /// `None` if the topic has `LogAppendTime`.
     bounds: Option<TimestampBounds>,
     /// Whether the producer set the batch's timestamp type to `LogAppendTime`.
     claims_log_append_time: bool,
-    /// Milliseconds since 1970.
+    /// The current time in milliseconds since 1970.
     now: i64,
     /// The first violations, at most `listed_max`.
     listed: Vec<(RecordInfo, Violation)>,

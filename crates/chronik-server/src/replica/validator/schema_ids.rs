@@ -3,7 +3,7 @@
 //! ```text
 //! 0, id i32  or  1, GUID of 16 bytes:  in the header of the key or value, or else before the payload
 //! ```
-//! Keeps I14: a batch has at most [`SCHEMAS_MAX`] ids. Absent: what the ids mean.
+//! Keeps I14: a batch has at most [`SCHEMAS_MAX`] ids. Absent: resolving the ids to schemas.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,10 +11,10 @@ use std::fmt;
 use chronik_protocol::{Excerpt, RecordContents};
 use chronik_settings::topic::SchemaRules;
 
-/// The different ids of one batch.
+/// The maximum number of distinct schema ids in one batch.
 pub(crate) const SCHEMAS_MAX: usize = 1024;
 
-/// What shows the ids of a record.
+/// The parts of a record that can hold its schema ids.
 pub(crate) const IDS: Excerpt = Excerpt {
     bytes_max: 17,
     headers: ["__key_schema_id", "__value_schema_id"],
@@ -27,9 +27,10 @@ pub(crate) struct UsedSchemas {
     pub(crate) ids: BTreeSet<(RecordPart, SchemaId)>,
     /// Whether a key or value has no id.
     pub(crate) lacks_id: bool,
-    /// The index of the first record whose id exceeds [`SCHEMAS_MAX`].
+    /// The index of the first record whose id would take the number of distinct ids above [`SCHEMAS_MAX`].
     pub(crate) excess: Option<i32>,
-    /// The latest numeric id of a key and of a value, with its magic byte. Most records repeat it.
+    /// The latest numeric id of a key and of a value, each with its magic byte. They are cached because most records
+    /// repeat them.
     latest: [Option<[u8; 5]>; 2],
 }
 
@@ -45,14 +46,14 @@ pub enum RecordPart {
 /// How a record names its schema.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum SchemaId {
-    /// The id within a context.
+    /// A numeric id within a schema context.
     Id(i32),
     /// The hash of the schema's content.
     Guid([u8; 16]),
 }
 
 impl UsedSchemas {
-    /// `None` if the topic does not validate schemas.
+    /// Returns `None` if the topic does not validate schemas.
     pub(super) fn new(rules: SchemaRules) -> Option<Box<Self>> {
         rules.key.or(rules.value).map(|_| {
             Box::new(Self {
@@ -95,7 +96,8 @@ impl UsedSchemas {
 }
 
 impl RecordPart {
-    /// The id's header and the data, unless the data is null or the topic does not check this part.
+    /// Returns this part's schema id header and its data, or `None` if the data is null or the topic does not check
+    /// this part.
     #[inline]
     pub(crate) fn checked<'a>(
         self,

@@ -1,4 +1,5 @@
-//! Validation and repair of produced batches. The client test `raw_batches` compares it with Kafka.
+//! Tests of the validation and repair of produced batches. The client test `raw_batches` compares this behaviour with
+//! Kafka's.
 
 use chronik_io::{Clock, Waits};
 use chronik_protocol::{BatchBuilder, RecordIter};

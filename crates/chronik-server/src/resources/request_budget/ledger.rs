@@ -2,17 +2,17 @@
 //!
 //! A request grows in steps while its bytes arrive. It is *partial* until it holds all that it needs.
 //!
-//! 1. Partial requests hold at most an eighth of the pool; beyond that a request takes its whole need.
-//!    Any request fits into the rest, so requests never deadlock.
+//! 1. Partial requests together hold at most an eighth of the pool; beyond that, a request must reserve
+//!    all that it needs at once. Any request fits into the rest, so requests never deadlock.
 //! 2. A request leaves its headroom free, so smaller requests pass larger ones that fill the pool.
-//! 3. One large waiter has the *turn*, chosen by each [`Rule`] in rotation. It gets its whole need as
-//!    soon as that is free, however many stalled senders are queued.
-//! 4. Other large requests overtake it only with memory that it does not need, and not at all while it
-//!    waits only for complete requests, which end without help from a client.
+//! 3. One large waiter has the *turn*, chosen by each [`Rule`] in rotation. It gets all that it needs as
+//!    soon as that much is free, however many stalled senders are queued.
+//! 4. Other large requests overtake that waiter only with memory that the waiter does not need. They do not
+//!    overtake at all while it waits only for complete requests, which end without help from a client.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A request's place in the queue: small requests first, then by age.
+/// A request's position in the queue: small requests first, then by age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) is_large: bool,
@@ -23,17 +23,17 @@ pub(super) struct Key {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim {
     pub(super) key: Key,
-    /// Its frame, and what decoding it may allocate.
+    /// The request's frame, plus the memory that decoding it may allocate.
     pub(super) need: usize,
-    /// What it must leave free for other requests.
+    /// The bytes that the request must leave free for other requests.
     pub(super) headroom: usize,
     pub(super) held: usize,
-    /// Whether its connection has sent a complete request before.
+    /// Whether the request's connection has sent a complete request before.
     pub(super) is_established: bool,
 }
 
 impl Claim {
-    /// The free bytes that it takes to grant the whole need.
+    /// The free bytes that are required to grant the request all that it needs.
     const fn required(&self) -> usize {
         self.need - self.held + self.headroom
     }
@@ -56,24 +56,25 @@ pub(super) struct Ledger<T> {
     /// The part of `incomplete` that partial requests hold.
     partial: usize,
     waiters: BTreeMap<Key, Waiter<T>>,
-    /// After [`Self::grant`], `None` only if no large request waits.
+    /// The large waiter that has the turn. After [`Self::grant`], it is `None` only if no large request is waiting.
     turn: Option<Turn>,
     next_rule: Rule,
     /// Whether a large request has changed anything since the queue was last searched for overtakers.
     /// Small requests do not cause that search, which takes time in proportion to the queue.
     may_overtake: bool,
-    /// The order in which waiters overtake. It alternates too.
+    /// The order in which waiters overtake, which is reversed after each search that grants memory.
     is_newest_first: bool,
 }
 
 /// Which waiter gets the next turn.
 #[derive(Clone, Copy, Debug)]
 enum Rule {
-    /// No request waits for ever.
+    /// The oldest waiter, so that no request waits for ever.
     Oldest,
-    /// A request does not wait for all stalled senders before it.
+    /// The newest waiter, so that a request does not wait for all the stalled senders before it.
     Newest,
-    /// Nor does it wait for senders that reconnect only to stall again.
+    /// The oldest waiter of an established connection, so that it does not wait for senders that reconnect only to
+    /// stall again.
     OldestEstablished,
 }
 
@@ -81,9 +82,9 @@ enum Rule {
 #[derive(Debug)]
 struct Turn {
     claim: Claim,
-    /// The incomplete requests that got their whole need during this turn.
+    /// The incomplete requests that were granted all that they need during this turn.
     overtakers: BTreeSet<Key>,
-    /// The bytes that they hold.
+    /// The bytes that the overtakers hold.
     overtaken: usize,
 }
 
@@ -122,7 +123,8 @@ impl<T> Ledger<T> {
         self.turn.is_some() && (!self.is_draining() || self.incomplete > self.total / 4)
     }
 
-    /// Grows an incomplete request to at least `wanted` bytes if the rules allow it; what it then holds.
+    /// Grows an incomplete request to at least `wanted` bytes if the rules allow it. Returns the bytes that the request
+    /// then holds.
     pub(super) fn try_grow(&mut self, claim: Claim, wanted: usize) -> Option<usize> {
         assert!(claim.held < wanted && wanted <= claim.need, "{claim:?}");
         let is_partial = self.partial + wanted - claim.held <= self.total / 8;
@@ -145,7 +147,7 @@ impl<T> Ledger<T> {
         Some(self.charge(claim, held))
     }
 
-    /// Queues a request that [`Self::try_grow`] refused. [`Self::grant`] has to follow.
+    /// Queues a request that [`Self::try_grow`] refused. The caller must call [`Self::grant`] afterwards.
     pub(super) fn wait(&mut self, claim: Claim, wanted: usize, token: T) {
         let waiter = Waiter {
             claim,
@@ -161,7 +163,7 @@ impl<T> Ledger<T> {
         self.turn.take_if(|turn| turn.claim.key == key);
     }
 
-    /// A request needs nothing more from its client or from this pool.
+    /// Marks a request as complete: it needs nothing more from its client or from this pool.
     pub(super) fn complete(&mut self, claim: Claim) {
         self.may_overtake |= claim.key.is_large;
         self.incomplete -= claim.held;
@@ -174,13 +176,14 @@ impl<T> Ledger<T> {
         }
     }
 
-    /// Gives back bytes of a complete request.
+    /// Releases bytes of a complete request.
     pub(super) const fn release(&mut self, key: Key, bytes: usize) {
         self.may_overtake |= key.is_large;
         self.used -= bytes;
     }
 
-    /// Grows the waiters that the rules allow now; their tokens, and what each then holds.
+    /// Grows the waiters that the rules allow now. Returns their tokens, each with the bytes that its request then
+    /// holds.
     pub(super) fn grant(&mut self) -> Vec<(T, usize)> {
         let mut granted = Vec::new();
         if self.waiters.is_empty() {
@@ -216,7 +219,7 @@ impl<T> Ledger<T> {
         Some((self.waiters.remove(&key)?.token, held))
     }
 
-    /// Gives the turn to a waiter if none has it, and grants that waiter's whole need if it is free.
+    /// Gives the turn to a waiter if none has it, and grants that waiter all that it needs if that much is free.
     fn try_grant_turn(&mut self) -> Option<(T, usize)> {
         if self.turn.is_none() {
             let first_large = Key {
@@ -241,7 +244,7 @@ impl<T> Ledger<T> {
         Some((token, self.charge(claim, claim.need)))
     }
 
-    /// Raises what a request holds to `held`, and returns that.
+    /// Raises a request's reservation to `held` bytes, and returns `held`.
     const fn charge(&mut self, claim: Claim, held: usize) -> usize {
         self.used += held - claim.held;
         self.incomplete += held - claim.held;
@@ -280,7 +283,7 @@ mod tests {
         }
     }
 
-    /// A request that holds `held` bytes is answered or disconnected.
+    /// Ends a request that holds `held` bytes, as a response or a disconnect does.
     fn end<T>(ledger: &mut Ledger<T>, claim: Claim, held: usize) {
         ledger.complete(Claim { held, ..claim });
         ledger.release(claim.key, held);
@@ -322,7 +325,7 @@ mod tests {
         let sizes = [3, 12, 30, 75];
         for (stalled, need) in sizes.into_iter().flat_map(|a| sizes.map(|b| (a, b))) {
             let mut ledger = Ledger::new(TOTAL);
-            // Each request takes one byte, and then its whole need.
+            // Each request first reserves one byte, and then all that it needs.
             let ask = |ledger: &mut Ledger<Claim>, claim: Claim| {
                 let wanted = if claim.held == 0 { 1 } else { claim.need };
                 let held = ledger.try_grow(claim, wanted);

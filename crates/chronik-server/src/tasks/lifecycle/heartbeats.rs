@@ -17,7 +17,7 @@ use crate::metadata::broker_sessions::{BrokerSessions, PAUSE};
 use crate::metadata::duplicate_node_id::end_as_replaced;
 use crate::metadata::heartbeat_sender::{HealthCheck, HeartbeatSender};
 
-/// Runs for ever, and reports in `disk_hangs` whether the heartbeats are paused for the disk.
+/// Runs for ever, and reports in `disk_hangs` whether the heartbeats are paused because the disk hangs.
 pub(super) async fn run(
     node: &Broker,
     raft: RaftNode,
@@ -47,7 +47,7 @@ pub(super) async fn run(
     }
 }
 
-/// Runs for ever on the worker threads, once per heartbeat interval.
+/// Checks the broker's health on the worker threads, once per heartbeat interval. Never returns.
 async fn check_health(
     node: &Broker,
     sessions: &BrokerSessions,
@@ -60,7 +60,7 @@ async fn check_health(
     loop {
         let now = clock.now();
         if now > due + PAUSE {
-            // This process did not run, so the disk is not to blame for that time.
+            // This process was paused, so that time does not count as a disk stall.
             awake_since = now;
         }
         sessions.note_running(now);

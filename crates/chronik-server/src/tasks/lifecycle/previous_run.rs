@@ -1,4 +1,4 @@
-//! What the previous process left in the data directory, which the registration reports.
+//! The state in which the previous process left the data directory, which the broker's registration reports.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -6,11 +6,11 @@ use chronik_types::{BrokerEpoch, PartitionId, TopicId};
 
 /// The outcome of log recovery, as far as the controller needs it to choose leaders.
 pub(crate) struct PreviousRun {
-    /// Its broker epoch, if it stopped cleanly.
+    /// The previous process's broker epoch, if it stopped cleanly.
     pub(super) broker_epoch: Option<BrokerEpoch>,
     /// Partitions whose logs recovery found damaged.
     pub(super) damaged: Vec<(TopicId, PartitionId)>,
-    /// Partitions whose newest records a crash may have taken.
+    /// Partitions whose newest records may have been lost in a crash.
     pub(super) unsynced: Vec<(TopicId, PartitionId)>,
     /// Whether this process has sent a registration, which the controller may have committed.
     is_reported: AtomicBool,

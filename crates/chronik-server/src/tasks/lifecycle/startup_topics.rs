@@ -1,7 +1,7 @@
 //! Creates the topics of `chronik.create.topics`.
 //!
-//! They exist when the node becomes ready, except those with more replicas than there are brokers.
-//! Waiting for these would keep an orchestrator from starting the other brokers.
+//! The topics exist when the node becomes ready, except those with more replicas than there are brokers. Waiting for
+//! those topics would keep an orchestrator from starting the other brokers.
 
 use chronik_controller::{ApiError, CreatableTopic, CreateTopics};
 use chronik_types::ErrorCode;
@@ -59,7 +59,7 @@ async fn create_missing(
                         "created a topic of chronik.create.topics"
                     );
                 }
-                // Another node has the same setting.
+                // Another node with the same setting has created the topic.
                 Err(error) if error.code == ErrorCode::TopicAlreadyExists => {}
                 Err(error) if error.code == ErrorCode::InvalidReplicationFactor => {
                     postponed.push((topic.clone(), error));

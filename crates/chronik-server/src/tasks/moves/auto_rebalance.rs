@@ -1,6 +1,6 @@
-//! When `chronik.auto.rebalance` starts a rebalance: after the set of nodes has changed and then stayed
-//! the same for a moment. A restart is no change. A node that is down counts as gone only after a set
-//! time, and nothing starts while that time runs.
+//! Decides when `chronik.auto.rebalance` starts a rebalance: after the set of nodes has changed and then stayed the
+//! same for a moment. A restart does not count as a change. A node that is down counts as gone only after a configured
+//! time, and no rebalance starts during that time.
 //!
 //! A new controller does not know what its predecessor did, so it rebalances once; that moves nothing
 //! in a balanced cluster.
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use chronik_types::{Instant, NodeId};
 
-/// Nodes that join together are filled by one rebalance.
+/// How long a rebalance waits after a node has joined, so that one rebalance covers all nodes that join together.
 const SETTLE: Duration = Duration::from_secs(3);
 
 /// The nodes that take replicas, each with whether it is active.
@@ -18,13 +18,13 @@ pub(super) type Nodes = BTreeMap<NodeId, bool>;
 
 #[derive(Default)]
 pub(super) struct AutoRebalance {
-    /// Each node's state, and since when this controller has seen it so.
+    /// Whether each node is active, and since when this controller has seen it in that state.
     seen: BTreeMap<NodeId, (bool, Instant)>,
     balanced_for: Option<Nodes>,
 }
 
 impl AutoRebalance {
-    /// When a rebalance is due for these nodes; `None` if one was accepted for them.
+    /// Returns when a rebalance is due for these nodes, or `None` if one was already accepted for them.
     pub(super) fn due(
         &mut self,
         nodes: &Nodes,

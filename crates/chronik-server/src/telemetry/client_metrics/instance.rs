@@ -2,8 +2,10 @@
 //!
 //! | Request | Accepted |
 //! |---|---|
-//! | GetTelemetrySubscriptions | an interval after the last accepted request, or after a push that was rejected for its subscription id or compression |
-//! | PushTelemetry | once after each GetTelemetrySubscriptions, an interval after the last push, or if it is the terminating one; never after that |
+//! | GetTelemetrySubscriptions | an interval after the last accepted request, or after a push that was rejected for its
+//! subscription id or compression |
+//! | PushTelemetry | once after each GetTelemetrySubscriptions, an interval after the last push, or at any time if it
+//! is the terminating push; never after the terminating push |
 //!
 //! A change of the subscription allows either request at once.
 
@@ -17,9 +19,9 @@ use serde_json::{Value, json};
 use super::subscriptions::Subscription;
 use super::{Client, Push, Rejection};
 
-/// A longer client id or software name is cut.
+/// A longer client id or software name is truncated.
 const TEXT_CHARS_MAX: usize = 128;
-/// Covers the struct, its entries in the table and the allocator's overhead.
+/// The fixed size of an instance, which covers the struct, its entries in the table and the allocator's overhead.
 const ENTRY_BYTES: usize = 512;
 const RETENTION_MIN: Duration = Duration::from_secs(60);
 
@@ -35,7 +37,7 @@ pub(super) struct Instance {
     pub(super) active_at: Instant,
     pacing: Pacing,
     is_terminated: bool,
-    /// Has its own allocation, so that it does not keep a request's buffer alive.
+    /// The payload is copied into its own allocation, so that it does not keep a request's buffer alive.
     pub(super) payload: Bytes,
     payload_at: Option<Instant>,
 }
@@ -44,7 +46,7 @@ pub(super) struct Instance {
 struct Pacing {
     /// The time of the last request that was not too early.
     accepted_at: Option<Instant>,
-    /// Whether that request was a push.
+    /// Whether the request at `accepted_at` was a push.
     has_pushed: bool,
     /// Whether the last error makes a client request its subscription again.
     must_subscribe: bool,
@@ -53,7 +55,8 @@ struct Pacing {
 impl Instance {
     pub(super) fn new(client: &Client<'_>, subscription: &Subscription) -> Self {
         Self {
-            // The instance outlives its connection, and the budget does not count groups.
+            // The principal's groups are dropped, because the instance outlives its connection and the memory limit
+            // does not count them.
             principal: client.principal.clone().with_groups(Groups::None),
             client_id: cut(client.client_id),
             address: client.address,
@@ -68,7 +71,7 @@ impl Instance {
         }
     }
 
-    /// Precedes each request.
+    /// Updates the instance's activity time, address and subscription. Called before each request is handled.
     pub(super) fn refresh(&mut self, now: Instant, client: &Client<'_>, current: &Subscription) {
         (self.active_at, self.address) = (now, client.address);
         if self.subscription_id != current.id {
@@ -106,7 +109,7 @@ impl Instance {
         };
         validated?;
         self.is_terminated = push.is_terminating;
-        // A client that is closing may have no metrics left, and its last ones are more useful.
+        // A closing client may push an empty payload. Its previous payload is then kept, because it is more useful.
         if !(push.is_terminating && push.payload.is_empty()) {
             (self.payload, self.payload_at) = (Bytes::copy_from_slice(push.payload), Some(now));
         }

@@ -1,6 +1,6 @@
 //! The client metrics subscriptions of the cluster, and what they request from one client.
 //!
-//! A subscription's patterns are compiled once, when its configuration changes. One with an invalid or
+//! A subscription's patterns are compiled once, when its configuration changes. A subscription with an invalid or
 //! oversized pattern matches no client.
 
 use std::borrow::Cow;
@@ -18,7 +18,7 @@ use super::Client;
 
 /// The default of `interval.ms`. A client without a subscription checks for one this often.
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(300);
-/// The prefix that selects all metrics. Clients recognize it only if it is the only one.
+/// The prefix that selects all metrics. Clients recognize it only if there is no other prefix.
 const ALL: &str = "*";
 const PATTERN_BYTES_MAX: usize = 4 << 10;
 const COMPILED_BYTES_MAX: usize = 128 << 10;
@@ -31,7 +31,7 @@ type Configs = BTreeMap<String, String>;
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions(BTreeMap<String, Arc<Compiled>>);
 
-/// What the matching subscriptions together request from a client.
+/// The combination of all subscriptions that match a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Subscription {
     /// A hash of the other fields, so that it is the same on every node and after a restart.
@@ -51,7 +51,7 @@ pub(super) struct SubscriptionCache {
 #[derive(Debug)]
 struct Compiled {
     configs: Configs,
-    /// By selector; `None` if a pattern is invalid.
+    /// The compiled patterns by selector; `None` if any pattern is invalid.
     patterns: Option<BTreeMap<String, Regex>>,
 }
 
@@ -157,7 +157,7 @@ fn list<'a>(configs: &'a Configs, name: &str) -> impl Iterator<Item = &'a str> {
     items.map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// Of several patterns for one selector the last applies, as in Kafka.
+/// Compiles the patterns of `match`. If a selector has several patterns, the last one applies, as in Kafka.
 fn compile_all(configs: &Configs) -> Result<BTreeMap<String, Regex>, String> {
     let mut patterns = BTreeMap::new();
     for pair in list(configs, "match") {
@@ -167,7 +167,7 @@ fn compile_all(configs: &Configs) -> Result<BTreeMap<String, Regex>, String> {
     Ok(patterns)
 }
 
-/// A pattern must match the whole value.
+/// Compiles a pattern so that it must match the whole value.
 fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));

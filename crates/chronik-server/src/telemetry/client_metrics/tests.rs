@@ -1,4 +1,4 @@
-//! Matching, pacing, ownership, expiry and eviction.
+//! Tests of client metrics: matching, pacing, ownership, expiry and eviction.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn client(id: u8) -> Client<'static> {
     }
 }
 
-/// What subscriptions of `metrics`, `interval.ms` and `match` request from a client.
+/// Returns the combined subscription of a client. Each row has one subscription's `metrics`, `interval.ms` and `match`.
 fn subscription(rows: &[[&str; 3]]) -> Subscription {
     let mut all = Vec::new();
     for (index, row) in rows.iter().enumerate() {

@@ -1,7 +1,7 @@
-//! The sums of closed connections, by client.
+//! The total usage of closed connections, by client.
 //!
-//! When the table is full, clients with generated ids become one entry for each pattern, such as `producer-*`. If that is
-//! not enough, those that used no topic are forgotten first, and then those that left first.
+//! When the table is full, clients with generated ids are merged into one entry for each pattern, such as `producer-*`.
+//! If that is not enough, the clients that used no topic are removed first, and then the least recently active ones.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,16 +11,16 @@ use chronik_types::Instant;
 
 use super::usage::{Client, Usage};
 
-/// A client weighs as much as so many of its topics.
+/// The weight of one client in the table, where each of its topics weighs 1.
 const CLIENT_WEIGHT: usize = 16;
-/// About 2 MiB.
+/// The limit on the table's weight, which corresponds to about 2 MiB.
 const WEIGHT_MAX: usize = 2000 * CLIENT_WEIGHT;
 
 #[derive(Debug)]
 pub(super) struct Departed {
     clients: BTreeMap<Client, Usage>,
     weight: usize,
-    /// No client that has used a topic since then is forgotten.
+    /// The table still has every departed client that has used a topic since this time.
     pub(super) complete_since: Instant,
 }
 

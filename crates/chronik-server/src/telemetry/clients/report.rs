@@ -1,4 +1,4 @@
-//! The clients for the console and for DescribeDiagnostics.
+//! Reports on the clients, for the console and for DescribeDiagnostics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use super::Clients;
 use super::usage::{Client, Direction, Usage};
 
-/// The most clients in a report; those with the latest requests are kept.
+/// The maximum number of clients in a report. The most recently active clients are kept.
 const REPORTED_MAX: usize = 1000;
-/// The most topics of all clients in a report.
+/// The maximum number of topic entries in a report, over all clients.
 const TOPICS_MAX: usize = 20_000;
 
 impl Clients {
-    /// The sums by client, the latest request first.
+    /// Returns the total usage of each client, the most recently active first.
     fn sums(&self, is_wanted: impl Fn(&Client, &Usage) -> bool) -> Vec<(Client, Usage)> {
         let mut clients = BTreeMap::<Client, Usage>::new();
         let mut add = |client: &Client, usage: &Usage| {
@@ -39,7 +39,8 @@ impl Clients {
         clients
     }
 
-    /// The clients that read and write most now, in brackets for a finding; empty if there are none.
+    /// Formats the clients with the highest current read and write rates as a bracketed list for a finding. Returns an
+    /// empty string if there are none.
     pub(crate) fn busiest(&self) -> String {
         const NAMED_MAX: usize = 3;
         let measured = self.0.clock.now().since(self.0.table.lock().rounds[1]);
@@ -104,7 +105,8 @@ impl Clients {
         })
     }
 
-    /// The clients of one principal or of all, and of some topics or of all. `name_of` hides the topics that a user may not describe.
+    /// Reports the usage of the clients, optionally only for one principal or for some topics. `name_of` returns `None`
+    /// for the topics that the user may not describe, which hides them.
     pub(crate) fn usage(
         &self,
         principal: Option<&Principal>,

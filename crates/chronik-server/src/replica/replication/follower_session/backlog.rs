@@ -1,5 +1,5 @@
-//! The streams of a session that are throttled or lack committed records: queued, read beside the session's loop, and
-//! sent with the next response.
+//! The streams of a session that are throttled or lack committed records. They are queued, read concurrently with the
+//! session's loop, and sent with the next response.
 //!
 //! ```text
 //! marked ─► queued ─ a turn ─► being read ─► read ─ a request is parked ─► sent, and marked again
@@ -30,7 +30,7 @@ pub(super) struct Backlog {
     share: ThrottleShare,
     /// The grant of the newest request.
     pub(super) grant: Option<Grant>,
-    /// Read and not yet sent.
+    /// The results of a turn that have been read and not yet sent.
     pub(super) read: Option<TurnRead>,
 }
 
@@ -59,8 +59,8 @@ impl Backlog {
         }
     }
 
-    /// When this node's own throttles allow the next turn. The follower's throttles need no timer
-    /// here, because the follower sends a request when they do.
+    /// Returns when this node's own throttles allow the next turn. The follower's throttles need no timer here, because
+    /// the follower sends a request when they allow more bytes.
     pub(super) fn next_turn(&self, now: Instant) -> Option<Instant> {
         if self.queue.is_empty() {
             return None;
@@ -119,7 +119,7 @@ impl Session {
         Some(Box::pin(reads))
     }
 
-    /// Adds the records of a finished turn to a response, and charges them.
+    /// Adds the records of a finished turn to a response, and charges them to the throttles and the window.
     pub(super) fn finish_turn(&mut self, now: Instant, parts: &mut Vec<ReplicaFetchPartition>) {
         let Some(turn) = self.backlog.read.take() else {
             return;
@@ -131,7 +131,8 @@ impl Session {
             let stream = stream.filter(|s| s.number == read.stream.number && s.next == read.from);
             let Some(stream) = stream else { continue };
             self.backlog.queue.remove(index);
-            // An append during the read has had no effect, because the stream was still queued.
+            // The stream is marked again, because a mark from an append during the read was ignored while the stream
+            // was queued.
             self.records.mark(index);
             match read.result {
                 Ok(None) => stream.on_read(now, false),

@@ -1,8 +1,9 @@
-//! How many bytes a leader may send before its follower has confirmed earlier ones.
+//! Flow control: how many bytes a leader may send before its follower has confirmed earlier ones.
 //!
-//! A record queues behind all that were sent before it, so the window is only what the link carries in a round trip: it
-//! grows until confirmations take longer. In-sync partitions and backlogs have one such window each.
-//! Absent: noticing a longer route during a catch-up, which then keeps the least window until the link is idle.
+//! A record queues behind all records that were sent before it, so the window should hold only what the link carries in
+//! one round trip. The window therefore grows until confirmations start to take longer. In-sync partitions and backlogs
+//! have one such window each. Absent: detecting that the route has become longer during a catch-up, which then keeps
+//! the minimum window until the link is idle.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,21 +13,21 @@ use chronik_types::Instant;
 use crate::replica::replication::throttle::{Throttle, ThrottleSet};
 use crate::replica::replication::wire::{Grant, Window};
 
-/// The bytes of in-sync records in one response, except for its first batch.
+/// The size limit for in-sync records in one response, which only the first batch may exceed.
 const RESPONSE_BYTES: usize = 1 << 20;
-/// The same for a backlog.
+/// The size limit for backlog records in one response, which only the first batch may exceed.
 const BACKLOG_RESPONSE_BYTES: usize = 512 << 10;
-/// In-sync partitions always have [`Window::BYTES_MIN`].
+/// The minimum window of a backlog. In-sync partitions always have at least [`Window::BYTES_MIN`].
 const BACKLOG_WINDOW_MIN: usize = 2 << 20;
-/// A response behind fewer bytes measures the round trip without a queue.
+/// A response that is sent with fewer than this many bytes in flight measures the round-trip time of an idle link.
 const IDLE_BYTES: usize = 128 << 10;
-/// The queue that a window may build, unless a quarter of the round trip is longer.
+/// The queueing delay that a window may cause. A quarter of the round-trip time applies instead if that is longer.
 const QUEUE_TIME: Duration = Duration::from_millis(10);
 
 /// Records that the follower has not confirmed.
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
-    /// `Flow::sent` after them.
+    /// The value of `Flow::sent` after these records.
     end: u64,
     bytes: usize,
     /// The throttles of a backlog; `None` for in-sync partitions.
@@ -37,7 +38,7 @@ struct InFlight {
 
 #[derive(Debug, Default)]
 pub(super) struct Flow {
-    /// `None` for a follower that has one request parked at a time, which is its only limit.
+    /// `None` for a follower that sends no window. Such a follower is limited only by parking one request at a time.
     window: Option<usize>,
     sent: u64,
     in_flight: VecDeque<InFlight>,
@@ -51,7 +52,7 @@ impl Flow {
         self.window.is_some()
     }
 
-    /// The most bytes of in-sync records in the next response; 0 while the window is full.
+    /// Returns the maximum bytes of in-sync records in the next response, which is 0 while the window is full.
     pub(super) fn in_sync_bytes_max(&self) -> usize {
         match self.window {
             None => Window::BYTES_MIN,
@@ -60,7 +61,8 @@ impl Flow {
         }
     }
 
-    /// A backlog gets half of a link that the in-sync partitions would fill.
+    /// Returns the maximum bytes of backlog records in the next response. If the in-sync partitions alone would fill
+    /// the link, the backlog gets half of it.
     pub(super) fn backlog_bytes_max(&self) -> usize {
         match self.window {
             None => Window::BYTES_MIN,
@@ -71,7 +73,7 @@ impl Flow {
         }
     }
 
-    /// What is left of the newest grant: the follower has not yet counted the bytes in flight.
+    /// Returns the newest grant minus the bytes in flight, which the follower has not counted yet.
     pub(super) fn unused(&self, grant: Grant) -> Grant {
         let unused = |bytes: u32, throttle: Throttle| {
             let counted = self
@@ -88,7 +90,7 @@ impl Flow {
         }
     }
 
-    /// `backlog` has the throttles of a backlog, and is `None` for in-sync partitions.
+    /// Records that bytes were sent. `backlog` has the throttles of a backlog, and is `None` for in-sync partitions.
     pub(super) fn on_sent(&mut self, now: Instant, bytes: usize, backlog: Option<ThrottleSet>) {
         if bytes == 0 {
             return;
@@ -105,7 +107,8 @@ impl Flow {
         });
     }
 
-    /// Returns the bytes that the request confirms, which are all if it has no window. `bytes_max` is this node's own limit.
+    /// Adjusts the window, and returns the number of bytes that the request confirms. A request without a window
+    /// confirms all bytes. `bytes_max` is this node's own limit on the window.
     pub(super) fn on_request(
         &mut self,
         now: Instant,
@@ -126,7 +129,8 @@ impl Flow {
         if round_trip > self.idle_round_trip + QUEUE_TIME.max(self.idle_round_trip / 4) {
             bytes = bytes.saturating_sub(confirmed / 4);
         } else if 2 * unconfirmed >= bytes {
-            // Only a window that is used is known to fit.
+            // The window grows only while at least half of it is in use, because an unused window shows nothing about
+            // the link's capacity.
             bytes += confirmed / 2;
         }
         self.window = window.map(|window| {
@@ -157,7 +161,8 @@ mod tests {
 
     const BACKLOG: Option<ThrottleSet> = Some(ThrottleSet::NONE);
 
-    /// Sends for ten seconds. Returns the MB/s, the longest queue, and the most bytes in flight.
+    /// Simulates sending for ten seconds. Returns the rate in MB/s, the longest queueing delay, and the peak bytes in
+    /// flight.
     fn fill_link(
         backlog: Option<ThrottleSet>,
         (mb_per_s, round_trip_ms): (u64, u64),

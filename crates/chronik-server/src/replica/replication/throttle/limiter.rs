@@ -1,28 +1,30 @@
-//! One rate, shared by several connections: a token bucket that is paid after use, in order of use.
+//! A rate limiter that several connections share. It is a token bucket in which bytes are spent first and paid for
+//! afterwards, in the order in which they were spent.
 //!
 //! ```text
 //! allowance above 0 ─── spend, also more than was allowed ───► allowance 0
 //!         ▲                                                        │
 //!         └──── time has paid for everything up to the ticket ─────┘
 //! ```
-//! A batch cannot be split, so any batch may pass, and its connection then waits that much longer.
-//! Unlike `ByteRate` it saves unused time, keeps the debt over a change of the rate, and lets nothing pass at 0.
-//! Absent: the clock.
+//! A batch cannot be split, so a batch of any size may pass, and its connection then waits correspondingly longer.
+//! Unlike `ByteRate`, this limiter saves unused tokens, keeps its debt when the rate changes, and lets nothing pass at
+//! rate 0. Absent: the clock.
 
 use std::time::Duration;
 
 use chronik_types::Instant;
 
-/// The smallest allowance, as time at the full rate. Small turns keep other traffic moving.
+/// The smallest allowance, expressed as time at the full rate. It is small so that other traffic is not held up.
 const TURN: Duration = Duration::from_millis(10);
-/// How much unused rate is saved, to make up for round trips and slow reads.
+/// The most unused tokens that are saved, expressed as time at the full rate. They make up for round trips and slow
+/// reads.
 const SAVED_MAX: Duration = Duration::from_millis(100);
-/// After this long without use nothing is saved, so that a move starts without a burst.
+/// After this long without use, no tokens are saved, so that a move starts without a burst.
 const IDLE: Duration = Duration::from_secs(1);
 /// Amounts are in billionths of a byte, so that a rate times nanoseconds is exact.
 const UNITS_PER_BYTE: u128 = 1_000_000_000;
 
-/// A place in the order of use: everything spent up to and including a connection's last bytes.
+/// A connection's position in the order of spending: the total spent up to and including that connection's last bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Ticket(u128);
 
@@ -31,16 +33,16 @@ pub(super) struct Ticket(u128);
 pub(super) struct RateLimiter {
     /// Bytes per second; `None` is unlimited, and 0 lets nothing pass.
     rate: Option<u64>,
-    /// Since the start, as of `earned_at`.
+    /// The total tokens earned up to `earned_at`.
     earned: u128,
     earned_at: Instant,
-    /// Since the start.
+    /// The total tokens spent.
     spent: u128,
     spent_at: Option<Instant>,
 }
 
 impl RateLimiter {
-    /// What is still unpaid is paid at the new rate.
+    /// Changes the rate. Any remaining debt is paid at the new rate.
     pub(super) fn set_rate(&mut self, now: Instant, rate: Option<u64>) {
         if rate != self.rate {
             self.earn(now);
@@ -70,7 +72,7 @@ impl RateLimiter {
         self.ticket()
     }
 
-    /// When `ticket` will be paid, which is after `now`; `None` if it is paid, or the rate is 0.
+    /// Returns the time after `now` at which `ticket` will be paid, or `None` if it is already paid or the rate is 0.
     pub(super) fn paid_at(&mut self, now: Instant, ticket: Ticket) -> Option<Instant> {
         self.earn(now);
         let rate = self.rate.filter(|rate| *rate > 0)?;
@@ -79,7 +81,7 @@ impl RateLimiter {
         Some(self.earned_at + Duration::from_nanos(nanos))
     }
 
-    /// The place behind everything spent so far.
+    /// Returns a ticket that queues behind everything spent so far.
     pub(super) fn ticket(&self) -> Ticket {
         Ticket(self.spent)
     }
@@ -114,8 +116,8 @@ mod tests {
         Instant::from_nanos(ms * 1_000_000)
     }
 
-    /// Runs connections that use whole batches and then need `round_trip_ms` for their next turn.
-    /// Returns the bytes of each.
+    /// Simulates connections that send whole batches and then wait `round_trip_ms` before their next turn. Returns the
+    /// bytes that each connection sent.
     fn run(rate: u64, batches: &[usize], round_trip_ms: u64, seconds: u64) -> Vec<usize> {
         let mut limiter = RateLimiter::default();
         limiter.set_rate(millis(0), Some(rate));

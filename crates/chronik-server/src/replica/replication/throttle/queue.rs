@@ -1,13 +1,13 @@
 //! The streams of one connection that have a backlog, in the order of their turns.
 //!
-//! Streams queue separately for each set of throttles, so an exhausted throttle holds up only its own
-//! streams, and finding the next turn does not depend on how many are waiting.
+//! There is a separate queue for each set of throttles, so an exhausted throttle holds up only its own streams, and the
+//! cost of finding the next turn does not depend on how many streams are waiting.
 
 use std::collections::BTreeMap;
 
 use super::{Throttle, ThrottleSet};
 
-/// The most streams in one turn.
+/// The maximum number of streams in one turn.
 const TURN_STREAMS_MAX: usize = 64;
 
 /// A stream's throttles, and its number in the order of arrival.
@@ -31,7 +31,7 @@ pub(crate) struct Turn {
 }
 
 impl BacklogQueue {
-    /// Queues a stream at the back; one that already waits for these throttles keeps its position.
+    /// Queues a stream at the back. A stream that is already queued with these throttles keeps its position.
     pub(crate) fn push(&mut self, index: u32, throttles: ThrottleSet) {
         if self.positions.get(&index).map(|(set, _)| *set) == Some(throttles) {
             return;
@@ -56,7 +56,7 @@ impl BacklogQueue {
         self.streams.is_empty()
     }
 
-    /// The streams that have waited longest among those that all their throttles allow. They stay
+    /// Returns the next turn: the longest-waiting streams whose throttles all have an allowance. The streams stay
     /// queued until they are removed.
     pub(crate) fn next_turn(&self, allowance: impl Fn(Throttle) -> usize) -> Option<Turn> {
         let queued = |set: ThrottleSet| self.streams.range((set, 0)..=(set, u64::MAX));

@@ -1,6 +1,6 @@
 //! Which throttles apply to the replicas of one partition, according to the metadata.
 //!
-//! Absent: whether a replica is in sync, which its leader knows sooner than the metadata.
+//! Absent: whether a replica is in sync, which the leader knows before the metadata shows it.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +14,9 @@ use super::{Throttle, ThrottleSet};
 /// once for all partitions.
 #[derive(Debug)]
 pub(crate) struct ThrottleLists {
-    /// As in Kafka, it names the nodes that send.
+    /// The throttled replicas on the sending side, as in Kafka.
     leaders: List,
-    /// It names the nodes that receive.
+    /// The throttled replicas on the receiving side.
     followers: List,
 }
 
@@ -38,7 +38,7 @@ impl ThrottleLists {
 }
 
 impl List {
-    /// From `PARTITION:BROKER` pairs, or `*`.
+    /// Parses a list of `PARTITION:BROKER` pairs, or `*`.
     fn parse(text: &str) -> Self {
         if text.trim() == "*" {
             return Self::All;
