@@ -1,9 +1,10 @@
 //! The coordinator runtime: loads and unloads shards, and routes requests to them.
 //!
 //! A shard is the state of one partition of a coordinator's topic, and the partition's leader is its coordinator. A
-//! task loads the log, and then owns the state (`shard`) until another node leads. Followers keep a copy of the state
-//! current (`warm`). Keeps I9: other nodes return NOT_COORDINATOR, and a loading shard returns
-//! COORDINATOR_LOAD_IN_PROGRESS. A shard that has skipped a corrupt range is loaded again after its repair or salvage.
+//! task loads the log, and then owns the state (`shard`) until another node becomes the leader. Followers keep their
+//! own state up to date (`warm`). Keeps I9: other nodes return NOT_COORDINATOR, and a loading shard returns
+//! COORDINATOR_LOAD_IN_PROGRESS. A shard that has skipped a corrupt range is loaded again after the range is repaired
+//! or salvaged.
 //!
 //! The runtime is generic over the state machine (`served_shard`); `groups` adapts the group coordinator. A state
 //! machine may write transactional batches and markers, and replays them in the order of the log.
@@ -43,7 +44,7 @@ use served_shard::ServedShard;
 use shard::{Command, Predecessor, ShardTask};
 use warm::Warm;
 
-/// Requests that wait for one shard's task; more wait in their connections.
+/// The most requests that are queued for one shard's task. Further requests wait in their connections.
 const QUEUE_MAX: usize = 1024;
 
 /// How long a request waits for a shard before it gets COORDINATOR_LOAD_IN_PROGRESS. Most loads are faster, so their
@@ -59,7 +60,7 @@ struct CoordinatorRuntime<S: ServedShard> {
     shards: RwLock<BTreeMap<PartitionId, Arc<Shard<S>>>>,
     /// The state of the partitions that this node follows.
     warm: Mutex<BTreeMap<PartitionId, Warm<S>>>,
-    /// The latest metadata for a state machine that reads it; a new shard gets it first.
+    /// The latest metadata, for state machines that read it. A new shard receives it before any other command.
     metadata: Mutex<Option<Arc<dyn ClusterMetadata>>>,
     /// When the first shard was loaded.
     serving_since: Arc<OnceLock<chronik_types::Instant>>,
@@ -71,7 +72,7 @@ struct Shard<S: ServedShard> {
     /// The leader epoch in which this node began to lead.
     since: LeaderEpoch,
     commands: mpsc::Sender<Command<S>>,
-    /// None while it loads.
+    /// `None` while the shard is loading.
     loaded: watch::Receiver<Option<LoadFacts>>,
 }
 
@@ -118,7 +119,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         self.ask_verified(partition, request, memory, None).await
     }
 
-    /// As [`Self::ask`], with the guard under which the request's records may open a transaction.
+    /// Like [`Self::submit`], with the verification guard that allows the request's records to open a transaction.
     async fn ask_verified(
         &self,
         partition: PartitionId,
@@ -132,7 +133,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         answer.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
-    /// Runs `look` on a shard's state. Fails at once if the shard is loading.
+    /// Runs `read_state` on a shard's state. Fails at once if the shard is loading.
     async fn look<T: Send + 'static>(
         &self,
         partition: PartitionId,
@@ -176,7 +177,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         sent.map_err(|_| ErrorCode::NotCoordinator)
     }
 
-    /// As [`Self::send`], without waiting for a shard that loads.
+    /// Like [`Self::send`], but fails at once if the shard is loading.
     async fn send_now(&self, partition: PartitionId, command: Command<S>) -> Result<(), ErrorCode> {
         let shard = self.lock_read().get(&partition).cloned();
         let shard = shard.ok_or(ErrorCode::NotCoordinator)?;
@@ -195,7 +196,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         self.warm.lock()
     }
 
-    /// Applies a metadata delta, after the replica manager has. Called in the order of the metadata log.
+    /// Applies a metadata delta after the replica manager has applied it. Called in the order of the metadata log.
     fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
         let mut deleted: Vec<(Str, TopicId)> = Vec::new();
         for (id, change) in &delta.topics {
@@ -223,7 +224,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             .topic_by_id(topic)
             .and_then(|topic| topic.partition(partition));
         let held = self.replicas.get(topic, partition);
-        // A leadership from before this process registered does not count.
+        // `led_since` ignores a leadership that dates from before this process registered.
         let since = held.as_ref().ok().and_then(|held| held.led_since());
         let mut shards = self.shards.write();
         let served = shards
@@ -252,14 +253,14 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         };
         let warm = warm.remove(&partition).filter(|warm| warm.follows(topic));
         let shard = self.start_shard(image, held, since, Predecessor::Follower(warm));
-        // Queued before any request. The new queue has space for it.
+        // This command is queued before any request. The queue is new, so it has space.
         let _ = shard
             .commands
             .try_send(Command::Elected(Box::new(image.clone())));
         shards.insert(partition, Arc::new(shard));
     }
 
-    /// Replaces the shard of a partition if its load has skipped a corrupt range, or still may.
+    /// Replaces the shard of a partition if its load has skipped a corrupt range, or is still running and may skip one.
     fn reload(&self, image: &MetadataImage, partition: &Partition) {
         let (topic, id) = partition.key();
         let mut shards = self.shards.write();
@@ -288,7 +289,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
     ) -> Shard<S> {
         let (topic, partition) = held.key();
         let (commands, queue) = mpsc::channel(QUEUE_MAX);
-        // Queued before any request. The new queue is empty, so this cannot fail.
+        // The metadata is queued before any request. The new queue is empty, so this cannot fail.
         if let Some(metadata) = self.metadata.lock().clone() {
             let _ = commands.try_send(Command::Metadata(metadata));
         }
@@ -319,7 +320,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         self.notify(|| Command::Metadata(Arc::clone(&metadata)));
     }
 
-    /// Queues a command for every shard, also for one that is still loading.
+    /// Queues a command for every shard, including shards that are still loading.
     fn notify(&self, command: impl Fn() -> Command<S>) {
         for shard in self.lock_read().values() {
             let command = command();

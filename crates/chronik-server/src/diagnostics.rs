@@ -1,8 +1,9 @@
-//! Says what is wrong: the findings, the events and the alerts of a node.
+//! A node's diagnostics: findings (detected problems), events and alerts.
 //!
-//! In each round a node judges its own groups, clients and disk (`checks`, `groups`), and copies the ledger from the others.
-//! One node then takes the cluster's status and updates the ledger (`watcher`), and sends what has changed (`sender`).
-//! Requests to other nodes are those of an internal client. Absent: the rules (`chronik-findings`), and ACLs (`api`).
+//! In each round, a node checks its own groups, clients and disk (`checks`, `groups`), and merges the other nodes'
+//! ledgers of findings into its own. One node, the watcher, then reads the cluster's status and updates the ledger
+//! (`watcher`), and sends alerts for the changes (`sender`). Requests to other nodes go through an internal client.
+//! Absent: the rules (`chronik-findings`), and ACLs (`api`).
 
 mod checks;
 mod groups;
@@ -32,9 +33,9 @@ use crate::registry::Registry;
 use crate::tables::NodeAccess;
 use crate::telemetry::health::Stage;
 
-/// After so many rounds, a node has found again what it had found before its start.
+/// After this many rounds, a restarted node has detected all its earlier findings again.
 const WARM_ROUNDS: u64 = 10;
-/// A step that takes longer is given up, so that a hanging disk or node stops no other.
+/// The time limit of a step, so that a hung disk or node does not block the other steps.
 const STEP_MAX: Duration = Duration::from_secs(25);
 
 pub(crate) struct Diagnostics {
@@ -45,16 +46,17 @@ pub(crate) struct Diagnostics {
     judge: Mutex<Judge>,
     forecast: Mutex<Forecast>,
     state: Mutex<State>,
-    /// Held by the one thread that may wait for the lock of a log, which a hanging write holds.
+    /// Allows only one thread at a time to read the logs, because a hung write holds a log's lock and would block every
+    /// reader.
     reading_logs: Arc<tokio::sync::Mutex<()>>,
-    /// Held while the file is written.
+    /// Held while `diagnostics.json` is written.
     saving: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct State {
     rounds: u64,
-    /// From the last round, without those of groups.
+    /// The findings of the last round, except those about groups.
     findings: Vec<Finding>,
     ledger: Ledger,
     is_watcher: bool,
@@ -117,7 +119,7 @@ impl Diagnostics {
         }
     }
 
-    /// What this node has found, about one group or about everything.
+    /// Returns this node's findings about `group`, or all its findings if `group` is `None`.
     pub(crate) fn findings(&self, group: Option<&str>) -> Findings {
         let (now, image) = (self.now(), self.node.image());
         let is_wanted = |subject: &Subject| match (subject, group) {
@@ -170,7 +172,7 @@ impl Diagnostics {
         }
     }
 
-    /// Changes the ledger, and has it saved if that matters.
+    /// Applies `change` to the ledger, and schedules a save if the ledger's milestones have changed.
     pub(crate) fn with_ledger<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
         let ledger = &mut self.state.lock().ledger;
         let before = ledger.milestones();
@@ -237,7 +239,8 @@ impl Diagnostics {
         )
     }
 
-    /// A new client for each round, so that no request waits behind one that was given up.
+    /// Connects an internal client. Each round gets a new client, so that no request waits behind a request that timed
+    /// out.
     async fn connect(&self, access: &Arc<dyn NodeAccess>) -> Result<Client, ClientError> {
         let sender = Arc::clone(access);
         let options = ClientOptions {

@@ -1,17 +1,17 @@
-//! Watches this node's disk and its links to the others, and has a node that holds up the others step aside (decisions
-//! 0051 and 0059).
+//! Monitors this node's disk and its links to other nodes. A node that slows down the others is made to step aside
+//! (decisions 0051 and 0059).
 //!
 //! | module | job |
 //! |---|---|
-//! | `disk` | tests this node's disk, and compares it with those of its peers |
+//! | `disk` | tests this node's disk, and compares it with the disks of its peers |
 //! | `probes`, `wire` | test every link, and carry the reports |
-//! | `commits` | samples what this node's partitions wait for |
+//! | `commits` | samples how long this node's partitions wait for each follower |
 //! | `monitor` | keeps the samples and reports, and passes them to the supervisor |
 //! | `remedy` | on the controller, writes the assessment to the metadata |
 //! | `findings` | feeds the status and the metrics |
 //!
 //! Absent: the decisions (`chronik-replication`), the choice of the controller's successor (`metadata/successor.rs`),
-//! and sending clients away (`api/steering.rs`).
+//! and redirecting clients to other nodes (`api/steering.rs`).
 
 mod commits;
 mod disk;
@@ -42,7 +42,7 @@ use self::wire::Report;
 use crate::broker::Broker;
 use crate::replica::replication::TopicIdPartition;
 
-/// What this node knows of its cluster's health.
+/// This node's view of the cluster's health.
 pub(crate) struct ClusterHealth {
     node: Arc<Broker>,
     pub(crate) disk: DiskHealth,
@@ -62,7 +62,8 @@ impl ClusterHealth {
         }
     }
 
-    /// The brokers that have dropped out again within `span`.
+    /// The brokers that have had a repeated fault within `span`, so that leaderships returned to them would probably
+    /// move away again.
     pub(crate) fn relapsing(&self, span: Duration) -> Vec<NodeId> {
         if !self
             .node
@@ -78,7 +79,7 @@ impl ClusterHealth {
             .relapsing(self.node.env.clock.now(), span)
     }
 
-    /// Set while this node is cut off and sends its clients to other nodes.
+    /// Returns `Some` while this node is cut off and redirects its clients to other nodes.
     pub(crate) fn steering(&self) -> Option<CutOff> {
         let since = self.node.health.cut_off_since()?;
         if !self
@@ -106,7 +107,8 @@ impl ClusterHealth {
         Some(CutOff { since, others })
     }
 
-    /// Whether a partition that this node leads had uncommitted records from the same offset in the last two samples.
+    /// Whether a partition that this node leads has had uncommitted records at the same high watermark for the last two
+    /// samples.
     pub(crate) fn has_stood_still(
         &self,
         key: TopicIdPartition,
@@ -127,9 +129,9 @@ impl ClusterHealth {
         Ok(monitor.report.encode(version, 0))
     }
 
-    /// Runs for ever.
+    /// Runs the health checks. Never returns.
     pub(crate) async fn run(self: Arc<Self>, raft: RaftNode, timing: SessionTiming) {
-        // Once a second with the default session.
+        // With the default session timeout, the disk is probed once a second.
         let disk_probe_interval = timing.stall_max / 7;
         tokio::join!(
             biased;
@@ -141,9 +143,9 @@ impl ClusterHealth {
 
     async fn watch(self: &Arc<Self>, raft: &RaftNode, session: Duration) {
         let (node, clock) = (&self.node, &self.node.env.clock);
-        // Not the published image, which waits for this node's disk.
+        // Raft's image is used, because the published image waits for this node's disk.
         let mut images = raft.image();
-        // A single node has nothing to watch, unless it has to clear a fault from the metadata.
+        // A single node has nothing to monitor, unless it has to clear a fault from the metadata.
         let has_work = images.wait_for(|image| {
             image.brokers().nth(1).is_some() || image.brokers().any(|broker| broker.has_fault())
         });
@@ -180,7 +182,7 @@ impl ClusterHealth {
             let outcome = self.monitor.lock().record(node, &image, &sample);
             node.assessment.send_if_modified(|assessment| {
                 *assessment = outcome.assessment;
-                // A healthy cluster wakes no task.
+                // Subscribers are not woken while the cluster is healthy.
                 *assessment != Assessment::default()
                     || image.brokers().any(|broker| broker.has_fault())
             });

@@ -1,4 +1,5 @@
-//! The three ways into a node: Kafka clients, other nodes, and HTTP. Accept loops and dispatch.
+//! A node's three kinds of listeners: for Kafka clients, for other nodes, and for HTTP. They accept connections and
+//! dispatch requests.
 //!
 //! Absent: any decision about data.
 

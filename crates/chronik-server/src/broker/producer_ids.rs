@@ -1,7 +1,7 @@
 //! Hands out producer ids from blocks that the controller granted.
 //!
-//! A block is allocated in the metadata log before its first id is given away, so no id is given
-//! twice, also not after a restart, which simply loses the rest of a block. Keeps I7's premise.
+//! A block is allocated in the metadata log before its first id is handed out, so no id is handed out twice. A restart
+//! only loses the rest of the block. I7 relies on unique producer ids.
 
 use chronik_controller::AllocateProducerIds;
 use chronik_types::{ErrorCode, ProducerId};
@@ -10,18 +10,18 @@ use tokio::sync::Mutex;
 
 use crate::broker::Broker;
 
-/// Clients wait for their producer id at most this long, in ms.
+/// The longest time that a client waits for its producer id, in ms.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// The rest of the current block.
+/// The unused ids of the current block.
 #[derive(Default)]
 pub(crate) struct ProducerIds {
-    // An async lock: the next block is fetched while others wait for it.
+    // The lock is async because it is held while the next block is fetched.
     block: Mutex<std::ops::Range<i64>>,
 }
 
 impl ProducerIds {
-    /// An id that nobody had before.
+    /// Returns a producer id that has never been handed out.
     pub(crate) async fn next(&self, node: &Broker) -> Result<ProducerId, ErrorCode> {
         let mut block = self.block.lock().await;
         if block.is_empty() {
@@ -30,11 +30,12 @@ impl ProducerIds {
                 .ok_or(ErrorCode::CoordinatorLoadInProgress)?;
             let request = AllocateProducerIds(node.config.node_id, broker_epoch);
             let granted = node.submit(request, TIMEOUT_MS).await;
-            // The id is a coordinator's to give in the client's eyes.
+            // Clients expect a coordinator to assign the id, so a failure is reported as a coordinator error.
             let granted = granted.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
             let granted = granted.map_err(|error| error.code)?;
             let end = ProducerId::new(granted.start.get() + i64::from(granted.len));
-            // An older copy of the metadata grants a block again. A log would take a new producer's batches for duplicates.
+            // Metadata restored from an older copy grants the same block again. Ids that the local logs already contain
+            // are skipped, because a log would treat the new producer's batches as duplicates.
             let logs = node.replicas.logs().all();
             let used = logs
                 .iter()

@@ -1,12 +1,12 @@
 //! The batches of idempotent producers that this node has just refused with a retriable error.
 //!
-//! Keeps I7. A log accepts any first sequence from a producer for which it has no state. If the
-//! producer's first batch is refused and the cause passes, a batch in flight behind it would be
-//! stored first, and the retry would fail for good. Such a batch gets the same error instead.
+//! Keeps I7. A log accepts any first sequence from a producer for which it has no state. If the producer's first batch
+//! is refused for a transient reason, the next batch in flight could be stored first, and the retry would then fail
+//! permanently. To prevent that, the later batch gets the same error.
 //!
 //! ```text
-//! none ── a batch is refused ──► pending ── it is refused again ──► pending, from now
-//! pending ── it is stored or rejected for good, `IN_FLIGHT_MAX` passes, or it is evicted ──► none
+//! none ── a batch is refused ──► pending ── it is refused again ──► pending, timer restarted
+//! pending ── it is stored or finally rejected, `IN_FLIGHT_MAX` passes, or it is evicted ──► none
 //! ```
 //! Absent: whether the log has state for the producer, which the caller checks.
 
@@ -19,10 +19,10 @@ use chronik_log::AppendError;
 use chronik_protocol::BatchHeader;
 use chronik_types::{ErrorCode, Instant, PartitionId, ProducerEpoch, ProducerId, Sequence};
 
-/// The default of `request.timeout.ms`: by then no batch is in flight behind the refused one.
+/// The default of `request.timeout.ms`. After this time, no batch is still in flight behind the refused batch.
 pub(crate) const IN_FLIGHT_MAX: Duration = Duration::from_secs(30);
 
-/// About 3 MiB. Beyond it the oldest refusal is forgotten.
+/// The most refusals that are kept, about 3 MiB. Beyond this limit, the oldest refusal is evicted.
 const ENTRIES_MAX: usize = 16_384;
 
 /// The latest retriable refusals, by producer and partition.
@@ -32,7 +32,7 @@ pub(crate) struct RefusedBatches(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     by_writer: BTreeMap<Writer, Refusal>,
-    /// Has exactly the entries of `by_writer`.
+    /// The same entries as `by_writer`, ordered by time.
     by_time: BTreeSet<(Instant, Writer)>,
 }
 
@@ -58,12 +58,13 @@ struct Refusal {
 pub(crate) struct SequencedBatch {
     writer: Writer,
     sequence: Sequence,
-    /// Whether its producer starts again at 0 after OUT_OF_ORDER_SEQUENCE_NUMBER, unnoticed by the application.
+    /// Whether the producer restarts at sequence 0 after OUT_OF_ORDER_SEQUENCE_NUMBER, without an error for the
+    /// application.
     can_restart: bool,
 }
 
 impl SequencedBatch {
-    /// `None` unless `records` begin with the header of an idempotent producer's batch.
+    /// Returns `None` unless `records` begin with the header of an idempotent producer's batch.
     pub(crate) fn of(topic: impl Hash, partition: PartitionId, records: &[u8]) -> Option<Self> {
         let header = BatchHeader::parse(records).ok()?;
         if !header.has_producer() || header.base_sequence < 0 {
@@ -90,8 +91,9 @@ impl SequencedBatch {
         }
     }
 
-    /// A new log takes only 0 as a first sequence (KAFKA-15591), since an earlier batch may have gone to another
-    /// node or to a deleted topic of this name. A producer for which that error is fatal is exempt (decision 0055).
+    /// Checks that a producer's first sequence in a new log is 0 (KAFKA-15591), because an earlier batch may have gone
+    /// to another node or to a deleted topic of the same name. Producers for which OUT_OF_ORDER_SEQUENCE_NUMBER is
+    /// fatal are exempt (decision 0055).
     pub(crate) fn check_first(&self) -> Result<(), AppendError> {
         let expected = Sequence::new(0);
         if self.can_restart && self.sequence != expected {
@@ -120,13 +122,15 @@ impl RefusedBatches {
     pub(crate) fn record(&self, batch: &SequencedBatch, code: ErrorCode, now: Instant) {
         let mut state = self.0.lock();
         if code != ErrorCode::None && state.refusal_before(batch, now).is_some() {
-            // Does not extend the expiry, so a producer that gave the earlier batch up gets through.
+            // The expiry is not extended, so that a producer that has abandoned the earlier batch is eventually
+            // unblocked.
             return;
         }
         if let Some(previous) = state.by_writer.remove(&batch.writer) {
             state.by_time.remove(&(previous.at, batch.writer));
         }
-        // After `check_first`, another producer's append would otherwise let the later batches in.
+        // A batch that failed `check_first` is recorded too. Otherwise, once another producer has appended, the log
+        // would accept the batches behind it.
         let is_sent_again = code.is_retriable()
             || (batch.can_restart && code == ErrorCode::OutOfOrderSequenceNumber);
         if !is_sent_again {

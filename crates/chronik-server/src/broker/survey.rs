@@ -1,4 +1,4 @@
-//! The state of the nodes and moves, from current metadata and from what the nodes report.
+//! The state of the nodes and of partition moves, from current metadata and from the nodes' reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -66,7 +66,8 @@ impl Survey {
         Some(&self.reports.get(&node)?.version)
     }
 
-    /// Of the nodes that have responded and have a store, in the order of their ids. `own` is this node's.
+    /// The backup status of each node that has responded and has a store, sorted by node id. `own` is this node's
+    /// status.
     pub(crate) fn backups(&self, own: Option<NodeBackup>) -> Vec<NodeBackup> {
         let others = self
             .reports
@@ -77,14 +78,14 @@ impl Survey {
         backups
     }
 
-    /// Whether a node is active and, if it is new enough to report, has done so.
+    /// Whether a node is active and has sent its report. A node whose version cannot report only has to be active.
     fn is_up(&self, node: NodeId) -> bool {
         self.image.broker(node).is_some_and(|broker| {
             broker.is_active() && (self.reports.contains_key(&node) || !reports(broker))
         })
     }
 
-    /// Why the node must not be stopped now.
+    /// The reasons why the node must not be stopped now.
     pub(crate) fn restart_blockers(&self, node: NodeId) -> Vec<String> {
         let is_up = |other| self.is_up(other);
         let mut blockers = self.image.restart_blockers(node, &self.voters, &is_up);
@@ -99,7 +100,7 @@ impl Survey {
         blockers
     }
 
-    /// What is wrong with a node's TLS files, each as the end of a sentence about the node.
+    /// The problems with a node's TLS files. Each text completes a sentence that begins with the node's name.
     pub(crate) fn tls_faults(&self, node: NodeId) -> Vec<&str> {
         let faults = self.tls.get(&node).into_iter().flat_map(|tls| {
             let rejected = tls.faults.iter().map(String::as_str);
@@ -108,7 +109,7 @@ impl Survey {
         faults.collect()
     }
 
-    /// Why the node does not count as caught up.
+    /// The reasons why the node does not count as caught up.
     pub(crate) fn catch_up_blockers(&self, node: NodeId) -> Vec<String> {
         let lagging = self.image.out_of_sync_replicas(node);
         let blockers = [
@@ -119,7 +120,7 @@ impl Survey {
         blockers.into_iter().flatten().collect()
     }
 
-    /// The bytes that a partition's move has to copy, and those that it has copied.
+    /// Returns the total bytes that a partition's move has to replicate, and the bytes replicated so far.
     pub(crate) fn progress(&self, topic: &TopicImage, id: PartitionId) -> (u64, u64) {
         let Some(state) = topic.partition(id) else {
             return (0, 0);

@@ -1,5 +1,4 @@
-//! What nodes ask each other about TLS: the state of a node's files, and whether it would accept a
-//! certificate.
+//! The TLS requests between nodes: the state of a node's TLS files, and whether the node would accept a certificate.
 //!
 //! ```text
 //! request:  version u8, candidate option (host string, chain)
@@ -8,8 +7,8 @@
 //!           with one: verdict option (own chain, objection option string)
 //! chain:    list of sized DER certificates
 //! ```
-//! Only a node with TLS asks, and only nodes that have registered with support for level 5 of
-//! `chronik.version`. An older node counts as one that did not respond.
+//! Only a node with TLS sends the request, and only to nodes that have registered with support for level 5 of
+//! `chronik.version`. An older node is treated as if it did not respond.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +30,7 @@ const FORMAT: MessageFormat = MessageFormat {
     what: "a TLS report",
     version: 0,
 };
-/// A node that takes longer counts as down.
+/// A node that takes longer to respond counts as down.
 const RESPONSE_MAX: Duration = Duration::from_secs(1);
 
 type Chain = Vec<CertificateDer<'static>>;
@@ -48,7 +47,7 @@ pub(crate) struct Candidate {
 pub(crate) struct Verdict {
     /// The certificate that the other node presents.
     pub(crate) chain: Chain,
-    /// Why it would refuse the candidate, as the end of a sentence about the certificate.
+    /// Why the other node would refuse the candidate. The text completes a sentence about the certificate.
     pub(crate) objection: Option<String>,
 }
 
@@ -68,7 +67,8 @@ impl Broker {
         statuses
     }
 
-    /// The verdict of each other broker; `None` of one that did not respond or has no internal TLS.
+    /// Returns each other broker's verdict on the candidate, or `None` for a broker that did not respond or has no
+    /// internal TLS.
     pub(crate) async fn verdicts(&self, candidate: &Candidate) -> Vec<(NodeId, Option<Verdict>)> {
         let read = |response: Bytes| FORMAT.decode(&response, |r| r.option(read_verdict)).ok()?;
         let responses = self.ask_about_tls(Some(candidate)).await.into_iter();
@@ -76,7 +76,7 @@ impl Broker {
         verdicts.collect()
     }
 
-    /// Responds to another node.
+    /// Serves another node's request for this node's TLS status, or for its verdict on a certificate.
     pub(crate) async fn serve_tls_report(&self, body: &[u8]) -> Result<Bytes, String> {
         let candidate = FORMAT.decode(body, |r| r.option(read_candidate));
         let Some(candidate) = candidate.map_err(|error| error.to_string())? else {

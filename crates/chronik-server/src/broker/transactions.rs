@@ -2,10 +2,10 @@
 //! another one.
 //!
 //! - `verification`: a leader checks with the coordinator that its partitions are in the transaction.
-//! - `markers`: the coordinator has the leaders append the markers that end it.
-//! - `wire`: the peer messages of both.
+//! - `markers`: the coordinator has the leaders append the markers that end the transaction.
+//! - `wire`: the peer messages for both requests.
 //!
-//! Absent: retries after a failed call. Clients repeat their writes, and the coordinator its markers.
+//! Absent: retries after a failed call. Clients retry their writes, and the coordinator resends its markers.
 
 mod markers;
 mod verification;

@@ -1,15 +1,15 @@
-//! Hides the reason that a client gave for joining or leaving from users who may not see the topics in it.
+//! Hides a client's reason for joining or leaving a group from users who may not describe the topics that it names.
 //!
-//! A reason is free text, and Java's consumer puts topic names into it. Any word may be the name of a topic,
-//! also of a deleted one. Comparing the words with the existing topics would reveal which of them exist.
+//! A reason is free text, and the Java consumer puts topic names into it. Every word is treated as a possible topic
+//! name, even of a deleted topic, because comparing the words with the existing topics would reveal which topics exist.
 
-/// What precedes the client's text in an event of a group.
+/// The prefix of the client's reason in the text of a group event.
 const MARK: &str = "client reason: ";
 
-/// No shorter event has a truncated reason.
+/// Only an event text longer than this can have a truncated reason.
 const TRUNCATED_BYTES_MIN: usize = 256;
 
-/// The beginnings of the Java consumer's reasons, which name no topic.
+/// The prefixes of the Java consumer's reasons. They contain no topic names, so any user may see them.
 const KNOWN: [&str; 12] = [
     "not provided",
     "consumer poll timeout has expired",
@@ -25,12 +25,13 @@ const KNOWN: [&str; 12] = [
     "triggered followup rebalance",
 ];
 
-/// The text of an event for a user who may describe the topics for which `may_describe` holds.
+/// Returns the text of an event as a user may see it. `may_describe` returns whether the user may describe a topic.
 pub(crate) fn shown(event: &str, may_describe: impl Fn(&str) -> bool) -> String {
     let Some((before, reason)) = event.split_once(MARK) else {
         return event.to_owned();
     };
-    // A long text was truncated, and the rest of a name would pass for another name.
+    // A long text may be truncated inside a topic name. The last word is dropped, because a partial name would be
+    // authorized as a different topic.
     let reason = match event.len() > TRUNCATED_BYTES_MIN {
         true => reason.trim_end_matches(is_in_name),
         false => reason,
@@ -44,7 +45,7 @@ pub(crate) fn shown(event: &str, may_describe: impl Fn(&str) -> bool) -> String 
     }
 }
 
-/// The words of a text, also without the number with which a partition's name ends.
+/// Returns each word of a text, both as it is and without a partition suffix such as `-0`.
 fn possible_topics(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c| !is_in_name(c));
     let names = words.flat_map(|word| [word, word.rsplit_once('-').map_or("", |(topic, _)| topic)]);

@@ -1,6 +1,6 @@
 //! The group coordinator: groups of all protocols, served by the runtime from `__consumer_offsets`.
 //!
-//! Absent: what groups are (`chronik-coordinator`), and the wire (`api/groups`).
+//! Absent: the group state machines (`chronik-coordinator`), and the request handlers (`api/groups`).
 
 mod backup;
 mod cluster_view;
@@ -30,22 +30,22 @@ use super::shard::failed;
 use crate::replica::manager::ReplicaManager;
 use crate::resources::request_budget::RequestReservation;
 
-/// A longer group id is cut in the log, and its group is not judged.
+/// A longer group id is truncated in the node's log, and its group is not evaluated for findings.
 const NAME_CHARS_MAX: usize = 512;
 
 /// The group coordinator's adapter to the runtime.
 pub(crate) struct GroupCoordinator {
     runtime: CoordinatorRuntime<GroupShard>,
-    /// One page for people at a time: each is a copy of what it shows.
+    /// Allows one `/groups` page at a time, because each page copies the state that it shows.
     page: tokio::sync::Mutex<()>,
-    /// The metadata that the shards have.
+    /// The metadata that was last passed to the shards.
     cluster: Mutex<Arc<ClusterView>>,
     /// Held while a regular expression is matched.
     matcher: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl GroupCoordinator {
-    /// `bytes` is what all groups together may hold.
+    /// `bytes` is the memory budget of all groups together.
     pub(crate) fn new(
         env: &Env,
         config: &Arc<NodeConfig>,
@@ -85,7 +85,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Asks the shard that keeps `group`. The code is for the whole request: this node is not,
+    /// Sends a request to the shard that stores `group`. An error code applies to the whole request: this node is not,
     /// or not yet, the coordinator.
     pub(crate) async fn ask(
         &self,
@@ -98,7 +98,7 @@ impl GroupCoordinator {
         self.runtime.ask(shard, request, memory).await
     }
 
-    /// The partition that keeps `group`.
+    /// The partition of `__consumer_offsets` that stores `group`.
     pub(crate) fn place(
         &self,
         image: &MetadataImage,
@@ -107,7 +107,7 @@ impl GroupCoordinator {
         self.runtime.place(image, group)
     }
 
-    /// Asks one shard.
+    /// Sends a request to the given shard.
     pub(crate) async fn ask_shard(
         &self,
         partition: PartitionId,
@@ -116,7 +116,8 @@ impl GroupCoordinator {
         self.runtime.ask(partition, request, None).await
     }
 
-    /// Takes the guard for a producer's offsets in a shard; `None` if its transaction is open there.
+    /// Takes the verification guard for a producer's offset commit in a shard. Returns `None` if the producer's
+    /// transaction is already open there.
     pub(crate) fn begin_verification(
         &self,
         image: &MetadataImage,
@@ -142,8 +143,8 @@ impl GroupCoordinator {
         self.runtime.ask_verified(shard, request, None, guard).await
     }
 
-    /// Appends a marker to a partition of `__consumer_offsets` and ends the producer's pending offsets.
-    /// Returns once it is replicated, with the code that another partition would give.
+    /// Appends a marker to a partition of `__consumer_offsets`, which commits or aborts the producer's pending offsets.
+    /// Returns once the marker is replicated, with the error code that an ordinary partition would return.
     pub(crate) async fn write_marker(
         &self,
         image: &MetadataImage,
@@ -175,7 +176,7 @@ impl GroupCoordinator {
         self.runtime.shards()
     }
 
-    /// The budget of all groups.
+    /// The memory budget of all groups.
     pub(crate) fn memory(&self) -> &CoordinatorMemory {
         &self.runtime.settings.room
     }
@@ -194,7 +195,7 @@ impl GroupCoordinator {
         fullest
     }
 
-    /// What happened to a group of a shard, the oldest first.
+    /// The events of a group, oldest first.
     pub(crate) async fn events(
         &self,
         partition: PartitionId,
@@ -213,8 +214,7 @@ impl GroupCoordinator {
         self.runtime.reload(image, partition);
     }
 
-    /// Carries out what changed, after the partitions themselves have. Called in the order of the
-    /// metadata log.
+    /// Applies a metadata delta after the replica manager has applied it. Called in the order of the metadata log.
     pub(crate) fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
         let known = Arc::clone(&self.cluster.lock());
         if known.is_outdated(image, delta) {

@@ -1,10 +1,10 @@
 //! Replays a shard's log into its state. A follower replays continuously, so that little is left to load when it
 //! becomes the leader.
 //!
-//! Only committed records are replayed. A new leader loads up to the log end offset at its election, and waits until
-//! that is committed. An unreadable record or a corrupt range is counted and skipped, so that the rest of the shard
-//! stays available. The transaction markers of such a range are replayed as the log's indexes have them. If another replica
-//! has the range, that replica becomes the leader once it is in sync.
+//! Only committed records are replayed. A new leader loads up to the log end offset that it had at its election, and
+//! waits until that offset is committed. An unreadable record or a corrupt range is counted and skipped, so that the
+//! rest of the shard stays available. The transaction markers of a skipped range are replayed from the log's indexes.
+//! If another replica has the range, that replica becomes the leader once it is in sync.
 //!
 //! A range is corrupt if its bytes are invalid, or if the device repeatedly fails to read it. Other errors, such as too
 //! many open files, may be transient and are retried without a limit.
@@ -28,7 +28,8 @@ const STEP_BYTES: usize = 1 << 20;
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// The backoff after a failed read.
 const RETRY: Duration = Duration::from_secs(1);
-/// The first wait for a repair, which doubles up to [`RETRY`]. Without other replicas it fails at once.
+/// The first wait for a repair, which doubles up to [`RETRY`]. It is short because a repair without other replicas
+/// fails at once.
 const REPAIR_PAUSE_MIN: Duration = Duration::from_millis(5);
 /// The retries after a device error, before the range counts as corrupt.
 const RETRIES: u32 = 5;
@@ -48,19 +49,20 @@ pub(super) struct Loaded<S> {
     pub(super) unreadable: u64,
     /// Corrupt ranges that were skipped.
     pub(super) damaged: u64,
-    /// All corrupt ranges of the log, once the first is skipped.
+    /// All corrupt ranges of the log, collected when the first range is skipped.
     survey: Option<Vec<CorruptRange>>,
-    /// The leader epoch at which the state learns that earlier records are lost.
+    /// When the replay reaches this leader epoch, the state is notified that earlier records are lost.
     lost_before: Option<LeaderEpoch>,
-    /// Where a read failed although the log has no finding there.
+    /// The offset at which a read failed although the log found no corruption there.
     reread_at: Option<Offset>,
     /// The number of consecutive device errors.
     failures: u32,
     /// The next offset to replay.
     next: Offset,
-    /// The leader epoch before `next`.
+    /// The leader epoch of the record before `next`.
     epoch: Option<LeaderEpoch>,
-    /// See [`Partition::rebuilds`]. A rebuilt log has the same epochs, and lacks tombstones.
+    /// See [`Partition::rebuilds`]. It is compared because a rebuilt log has the same leader epochs but lacks
+    /// tombstones.
     rebuilds: u64,
 }
 
@@ -79,7 +81,7 @@ impl From<ReadError> for Stopped {
     }
 }
 
-/// Loads the whole log, on the leader. `None` if this node is no longer the leader, or its log is offline.
+/// Loads the whole log on the leader. Returns `None` if this node is no longer the leader, or its log is offline.
 pub(super) async fn load<S: ServedShard>(
     clock: &Clock,
     partition: &Arc<Partition>,
@@ -104,12 +106,13 @@ pub(super) async fn load<S: ServedShard>(
         let at = loaded.next;
         match result {
             Ok(()) => continue,
-            // The loop ends when another replica becomes the leader. If the others are removed, the range is skipped.
+            // The loop ends when another replica becomes the leader. If the other replicas are removed instead, the
+            // range is skipped.
             Err(Stopped::Damaged) => {
                 S::log_event(partition.partition, ShardEvent::Unusable { offset: at });
                 partition.resign();
             }
-            // The repair logs why it does not succeed.
+            // Nothing is logged here, because the repair logs its own failures.
             Err(Stopped::Repairing) => {
                 repair_pause = match repair_at.replace(at) == Some(at) {
                     true => (repair_pause * 2).min(RETRY),
@@ -145,8 +148,8 @@ pub(super) async fn load<S: ServedShard>(
     Some(loaded)
 }
 
-/// Replays the log continuously, on a follower, until it is stopped. `None` if the log is corrupt or deleted, or if the
-/// node needs the memory; it then loads the whole log if it is elected.
+/// Replays the log continuously on a follower, until `stop` fires. Returns `None` if the log is corrupt or deleted, or
+/// if the node needs the memory. In that case, the node loads the whole log if it is elected.
 pub(super) async fn keep_warm<S: ServedShard>(
     clock: &Clock,
     partition: &Arc<Partition>,
@@ -178,7 +181,8 @@ pub(super) async fn keep_warm<S: ServedShard>(
             let has_more = loaded.next < upto;
             if has_more { Duration::ZERO } else { PAUSE }
         } else {
-            // A corrupt leader epoch, which no checksum covers, fails this check until it is repaired.
+            // No checksum covers a batch's leader epoch. A corrupt epoch fails `matches_log` until it is repaired, so
+            // the replay pauses before it starts over.
             loaded = Loaded::new(settings.clone(), partition);
             RETRY
         };
@@ -190,8 +194,8 @@ pub(super) async fn keep_warm<S: ServedShard>(
     }
 }
 
-/// Reads what is committed, without repairing or skipping anything, and stops early at `deadline`. A corrupt
-/// batch counts as skipped and ends the read. `None` if this node does not lead, or cannot read the log now.
+/// Replays the committed records without repairing or skipping anything, and stops early at `deadline`. A corrupt batch
+/// is reported as skipped and ends the read. Returns `None` if this node is not the leader, or cannot read the log now.
 pub(super) async fn inspect<S: ServedShard>(
     clock: &Clock,
     partition: &Arc<Partition>,
@@ -290,7 +294,7 @@ impl<S: ServedShard> Loaded<S> {
     fn replay(&mut self, partition: &Partition, upto: Offset, leads: bool) -> Result<(), Stopped> {
         let read = match self.read(partition, upto, leads) {
             Ok(read) => read,
-            // Those records have been compacted away or deleted.
+            // The records below the log start offset have been compacted away or deleted.
             Err(ReadError::OutOfRange { log_start, .. }) if log_start > self.next => {
                 self.next = log_start;
                 self.epoch = None;
@@ -324,7 +328,7 @@ impl<S: ServedShard> Loaded<S> {
                 let bytes = read.batches.slice(start..start + header.size());
                 header.checksum_fits(&bytes).then_some((header, bytes))
             });
-            // The next leader loads the whole log and reports the loss.
+            // After a follower stops here, the next leader loads the whole log and reports the loss.
             let Some((header, bytes)) = whole else {
                 return Err(Stopped::Damaged);
             };
@@ -346,8 +350,8 @@ impl<S: ServedShard> Loaded<S> {
         Ok(())
     }
 
-    /// On the leader, only intact batches. An ordinary read begins at an index entry, and fails at any corrupt batch between
-    /// that and `next`.
+    /// Reads from `next`. On the leader, it returns only intact batches, and rereads around corruption if necessary: an
+    /// ordinary read begins at an index entry, and fails at any corrupt batch between that entry and `next`.
     fn read(&self, partition: &Partition, upto: Offset, leads: bool) -> Result<LogRead, ReadError> {
         let offsets = self.next..upto;
         let read = partition.read_for_replay(offsets.clone(), STEP_BYTES);
@@ -366,7 +370,7 @@ impl<S: ServedShard> Loaded<S> {
         }
     }
 
-    /// Skips the corrupt range at `next`, and no intact batch.
+    /// Skips the corrupt range at `next`, without skipping any intact batch.
     fn skip_corrupt(&mut self, partition: &Partition, upto: Offset) -> Result<(), Stopped> {
         let offset = self.next;
         let next = match self.confirm_lost(partition, offset)? {
@@ -374,7 +378,7 @@ impl<S: ServedShard> Loaded<S> {
             None => partition.offset_after_corrupt(offset)?,
         };
         if self.survey.is_none() {
-            // It fails while the log waits for a checkpoint.
+            // The survey fails while the log waits for a checkpoint.
             self.survey = Some(
                 partition
                     .survey_damage_now()
@@ -404,8 +408,8 @@ impl<S: ServedShard> Loaded<S> {
         Ok(())
     }
 
-    /// The corrupt range at an offset, unless another replica or the store may still have it. `None` if the log finds none
-    /// although reads fail.
+    /// Returns the corrupt range at an offset, or an error if another replica or the store may still have its records.
+    /// Returns `None` if reads fail but the log finds no corruption.
     fn confirm_lost(
         &mut self,
         partition: &Partition,
@@ -416,7 +420,7 @@ impl<S: ServedShard> Loaded<S> {
         if !is_lost && partition.leads_with_other_complete_replica() {
             return Err(Stopped::Damaged);
         }
-        // Without a finding, the repair may have ended since the read: reads once more.
+        // If the log finds no corruption, a repair may have finished since the read, so the read is retried once.
         let reread_at = std::mem::replace(&mut self.reread_at, finding.is_none().then_some(at));
         if !is_lost && (finding.is_some() || reread_at != Some(at)) {
             return Err(Stopped::Repairing);

@@ -31,13 +31,13 @@ use crate::replica::partition::Partition;
 /// The only partition of `_schemas`.
 pub(crate) const PARTITION: PartitionId = PartitionId::new(0);
 
-/// GET requests that are decided at once.
+/// The most GET requests that are handled concurrently.
 const READS_MAX: usize = 4;
-/// Ids of produced records that are checked at once.
+/// The most schema ids of produced records that are checked concurrently.
 const ID_CHECKS_MAX: usize = 2;
-/// The records of a batch; with its header it fits the topic's `max.message.bytes`.
+/// The most bytes of records in one batch, so that the batch with its header fits the topic's `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = (1 << 20) - 128;
-/// More than a record takes in a batch besides its key and value.
+/// An upper bound on a record's size in a batch, excluding its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 32;
 
 /// Why a request has no response.
@@ -52,17 +52,19 @@ pub(crate) enum Unserved {
 /// Serves the registry's requests while this node leads `_schemas`.
 pub(crate) struct RegistryCoordinator {
     runtime: CoordinatorRuntime<RegistryShard>,
-    /// The topic that the registry owns. Locked while the shard is started or ended.
+    /// The topic that the registry owns. Locked while the shard is started or stopped.
     topic: Mutex<Option<TopicId>>,
-    /// How often that topic may have lost records. Set before a shard starts, so that it is as new as the log.
+    /// How many times the registry's topic may have lost records. It is set before a shard starts, so that it is never
+    /// older than the log.
     losses: Mutex<u32>,
-    /// The state may not grow beyond this.
+    /// The memory limit of the state.
     bytes_max: usize,
     writes: Arc<Semaphore>,
-    /// Lookups and compatibility checks parse schemas, and must not delay the reads of consumers.
+    /// Permits for lookups and compatibility checks. They parse schemas, so they are separate from `reads` and cannot
+    /// delay consumers.
     checks: Arc<Semaphore>,
     reads: Arc<Semaphore>,
-    /// Producers wait for these, so they queue behind no HTTP request.
+    /// Permits for schema id checks. Producers wait for these checks, so they do not queue behind HTTP requests.
     id_checks: Arc<Semaphore>,
 }
 
@@ -86,12 +88,13 @@ impl RegistryCoordinator {
         }
     }
 
-    /// The registry's code.
+    /// The registry implementation.
     pub(crate) fn code(&self) -> &Arc<dyn SchemaRegistry> {
         &self.runtime.settings
     }
 
-    /// The size of the state, and whether it refuses changes; `None` unless this node has loaded it as leader.
+    /// Returns the size of the state, and whether it refuses changes. Returns `None` unless this node is the leader and
+    /// has loaded the state.
     pub(crate) async fn status(&self) -> Option<(RegistrySize, bool)> {
         let status = |shard: &RegistryShard| {
             let state = shard.state();
@@ -100,7 +103,8 @@ impl RegistryCoordinator {
         self.runtime.look(PARTITION, status).await.ok()
     }
 
-    /// Checks an id, if there is one. An accepted id stays valid while the returned offset stays the same.
+    /// Checks the schema id in `usage`, if there is one. An accepted id stays valid while the returned offset stays the
+    /// same.
     pub(crate) async fn check_id(
         &self,
         usage: Option<SchemaUse>,
@@ -117,7 +121,8 @@ impl RegistryCoordinator {
         Ok((changed, verdict.await))
     }
 
-    /// Why the registry should not get this topic, judged by the records read until `deadline`.
+    /// Returns the reason why the registry should not take over this topic, if any, based on the records read until
+    /// `deadline`.
     pub(crate) async fn inspect(
         &self,
         topic: TopicId,
@@ -131,12 +136,12 @@ impl RegistryCoordinator {
         Ok(shard.ok_or(Unserved::NotLeader)?.state().handover_block())
     }
 
-    /// What a request does and needs.
+    /// A request's action and the permission that it needs.
     pub(crate) fn access(&self, request: &RegistryRequest) -> RegistryAccess {
         self.runtime.settings.access(request)
     }
 
-    /// The response of a registry without schemas; `None` if the request would append records.
+    /// Returns the response that an empty registry would give, or `None` if the request would append records.
     pub(crate) async fn serve_empty(
         &self,
         request: RegistryRequest,
@@ -153,7 +158,7 @@ impl RegistryCoordinator {
         .await
     }
 
-    /// Applies a metadata change, after the partitions have. Called in the order of the metadata log.
+    /// Applies a metadata change after the replica manager has applied it. Called in the order of the metadata log.
     pub(crate) fn apply(&self, image: &MetadataImage) {
         let owned = image.registry_topic().map(|topic| topic.id);
         let mut topic = self.topic.lock();
@@ -174,8 +179,8 @@ impl RegistryCoordinator {
         self.runtime.reload(image, partition);
     }
 
-    /// Serves a request whose permission the caller has checked. A caller that gives up leaves the queue,
-    /// but a decision that has begun keeps its permit until it ends.
+    /// Serves a request whose permission the caller has checked. If the caller cancels, a queued request is dropped,
+    /// but a request that has started keeps its permit until it finishes.
     pub(crate) async fn serve(
         self: &Arc<Self>,
         image: Arc<MetadataImage>,
@@ -228,7 +233,7 @@ impl RegistryCoordinator {
             return Ok(RegistryResponse::error(500, 50001, text));
         }
         if !skips.is_empty() {
-            // The caller repeats the request, which then gets an id above the skipped ones.
+            // The caller retries the request, which then gets an id above the skipped ids.
             let failure = self
                 .append(end, skips)
                 .await
@@ -253,8 +258,8 @@ impl RegistryCoordinator {
         }
     }
 
-    /// Loads the log again if it has records that the state lacks: a produce request or a transaction
-    /// marker can still arrive just after the registry has got the topic.
+    /// Loads the log again if it has records that the state lacks. A produce request or a transaction marker can still
+    /// arrive just after the registry has taken over the topic.
     fn reload_if_behind(&self, image: &MetadataImage, end: Offset) -> bool {
         let topic = self.topic.lock();
         let Some(id) = *topic else { return true };
@@ -268,7 +273,7 @@ impl RegistryCoordinator {
         true
     }
 
-    /// Returns once all records are committed, or with the response that says why they cannot be written.
+    /// Appends the records. Returns `None` once all are committed, or an error response if they cannot be written.
     async fn append(
         &self,
         mut end: Offset,

@@ -1,5 +1,4 @@
-//! What the runtime has to know of a state machine to serve it: its topic, and its words for the
-//! node's log.
+//! What the runtime needs from a state machine to serve it: its topic, and its messages for the node's log.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,13 +8,13 @@ use chronik_types::{Offset, PartitionId};
 
 /// A state machine that the runtime serves.
 pub(super) trait ServedShard: CoordinatorShard {
-    /// The topic that keeps its records. No other state machine has the same.
+    /// The topic that stores the state machine's records. Each state machine has its own topic.
     const TOPIC: &'static str;
 
     /// Called while the log is read: the next record, or the log's end, is at this offset.
     fn advance_to(&mut self, _offset: Offset) {}
 
-    /// Called once the log is read, if it starts after offset 0. Compaction never moves the start.
+    /// Called after the log is read, if it starts after offset 0. Compaction never moves the log start offset.
     fn prefix_removed(&mut self, _log_start: Offset) {}
 
     /// Called while the log is read: records from this offset on are corrupt or unreadable.
@@ -27,37 +26,37 @@ pub(super) trait ServedShard: CoordinatorShard {
     /// Called after each request or deadline.
     fn log_notices(&mut self) {}
 
-    /// Writes a line of the node's log about the shard of a partition: what an operator can do
-    /// about it depends on what is coordinated.
+    /// Logs an event of a partition's shard. Each state machine words its own messages, because the operator's next
+    /// step depends on the kind of coordinator.
     fn log_event(partition: PartitionId, event: ShardEvent<'_, Self>);
 }
 
-/// What there is to tell of a shard.
+/// An event of a shard that is written to the node's log.
 pub(super) enum ShardEvent<'a, S> {
-    /// It is served here from now on.
+    /// The shard is loaded, and this node now serves it.
     Loaded {
         shard: &'a S,
         /// Records that were read.
         records: u64,
-        /// Those of them that were read while another node led.
+        /// How many of the records were already replayed while this node was a follower.
         known: u64,
-        /// Those of them that could not be understood.
+        /// How many of the records could not be decoded.
         unreadable: u64,
         took: Duration,
     },
-    /// It is not served here: another node leads, or the log cannot be used at all.
+    /// The load was abandoned, because another node is the leader or the log is unusable.
     Abandoned,
-    /// The log is damaged at `offset`, and another replica is whole: that one is to lead.
+    /// The log is corrupt at `offset`, so another replica with a complete log should become the leader.
     Unusable { offset: Offset },
-    /// The log cannot be read at `offset` for now, and is tried again.
+    /// The log cannot be read at `offset` for now, and the read is retried.
     Unread {
         offset: Offset,
         error: &'a dyn fmt::Display,
     },
-    /// The log is damaged from `offset` up to `next`, which is passed over.
+    /// The log is corrupt from `offset` up to `next`, and that range is skipped.
     Damaged { offset: Offset, next: Offset },
-    /// A record cannot be understood and is passed over.
+    /// A record cannot be decoded and is skipped.
     Unreadable { error: &'a dyn fmt::Display },
-    /// What was decided could not be stored and is taken back.
+    /// A decision's records could not be appended, so the decision is rolled back.
     AppendFailed { reason: AppendFailed },
 }

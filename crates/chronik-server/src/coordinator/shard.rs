@@ -36,7 +36,7 @@ use crate::replica::partition::{
 };
 use crate::resources::request_budget::RequestReservation;
 
-/// How long an answer waits for its records to be committed, as Kafka's coordinator does.
+/// How long a response waits for its records to be committed, as in Kafka's coordinator.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The most commands between two checks of the timers.
@@ -48,8 +48,8 @@ type Respond<R> = oneshot::Sender<Result<R, ErrorCode>>;
 
 /// A message to the task.
 pub(super) enum Command<S: ServedShard> {
-    /// A client's request. Its memory reservation is held until the shard has handled it. The guard is set if it opens
-    /// a transaction.
+    /// A client's request. Its memory reservation is held until the shard has handled it. The guard is set if the
+    /// request opens a transaction.
     Request(
         Box<S::Request>,
         Respond<S::Reply>,
@@ -65,11 +65,11 @@ pub(super) enum Command<S: ServedShard> {
     Inspect(Box<dyn FnOnce(&S) + Send>),
 }
 
-/// What had the shard's state on this node before.
+/// The previous owner of the shard's state on this node.
 pub(super) enum Predecessor<S> {
     /// The follower, which may have replayed most of the log.
     Follower(Option<Warm<S>>),
-    /// A task of the same leadership. It may append until this channel closes.
+    /// An earlier task of the same leadership. It may append until this channel closes.
     Task(watch::Receiver<Option<LoadFacts>>),
 }
 
@@ -148,7 +148,7 @@ impl<S: ServedShard> ShardTask<S> {
     }
 }
 
-/// Answers that wait for an append to be committed, and for all before it.
+/// An uncommitted append, and the responses that wait for it and for all earlier appends.
 struct Uncommitted<R> {
     committed: Committed,
     /// When the waiting responses time out; `None` once they have. The append is still pending then, and later
@@ -167,9 +167,9 @@ struct Serving<S: ServedShard> {
     /// The requests that the state machine has not responded to.
     pending: BTreeMap<Ticket, Respond<S::Reply>>,
     next_ticket: u64,
-    /// In the order of the log.
+    /// The uncommitted appends, in the order of the log.
     uncommitted: VecDeque<Uncommitted<S::Reply>>,
-    /// The commands since the timers were last checked.
+    /// The number of commands since the timers were last checked.
     in_a_row: usize,
 }
 
@@ -279,7 +279,7 @@ impl<S: ServedShard> Serving<S> {
         let appended = self.append(now, &decision, guard);
         let (outcome, committed) = match appended {
             Ok(committed) => (Ok(()), committed),
-            // A fenced producer or a change of leader is no fault of this node.
+            // A fenced producer or a change of leader is not logged, because neither is a failure of this node.
             Err(failed @ (AppendFailed::Rejected(_) | AppendFailed::NotLeader)) => {
                 (Err(failed), None)
             }
@@ -298,13 +298,14 @@ impl<S: ServedShard> Serving<S> {
             });
         }
         self.answer(now, answers);
-        // It reads every group of the shard, which is too slow for a release build.
+        // The check reads every group of the shard, which is too slow for a release build.
         if chronik_types::IS_DEBUG_BUILD {
             self.shard.check_invariants();
         }
     }
 
-    /// `Ok(None)`: there was nothing to append, or it is committed already.
+    /// Appends a decision's records. Returns `Ok(None)` if there was nothing to append, or if the append is already
+    /// committed.
     fn append(
         &self,
         now: Now,
@@ -397,7 +398,7 @@ impl<S: ServedShard> Serving<S> {
         }
     }
 
-    /// The oldest append is committed, or never will be.
+    /// Sends the responses that wait for the oldest append, once it is committed or never will be.
     fn release(&mut self, outcome: Result<(), ErrorCode>) {
         let Some(oldest) = self.uncommitted.pop_front() else {
             return;
@@ -419,7 +420,7 @@ impl<S: ServedShard> Serving<S> {
     }
 }
 
-/// `None` if the records do not fit into a batch.
+/// Builds a batch. Returns `None` if the records do not fit into one.
 fn build(mut builder: BatchBuilder, now: Now, records: &[Record]) -> Option<Bytes> {
     for Record { key, value } in records {
         let pushed = builder.push(now.wall.as_millis(), Some(key), value.as_deref(), &[]);

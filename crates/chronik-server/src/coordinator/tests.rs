@@ -1,4 +1,4 @@
-//! The runtime with a state machine that knows nothing of groups.
+//! Tests of the runtime with a minimal state machine instead of the group coordinator.
 
 use std::pin::pin;
 
@@ -19,7 +19,7 @@ const OTHER: NodeId = NodeId::new(2);
 const TOPIC: TopicId = TopicId::new(Uuid::from_bytes([1; 16]));
 const PARTITION: PartitionId = PartitionId::new(0);
 
-/// Adds up what it is told to. A record is a number that was added.
+/// Sums the numbers in its requests. Each record is a number that was added.
 struct Counter {
     sum: u8,
 }
@@ -115,7 +115,7 @@ impl Node {
         }
     }
 
-    /// Applies one decision, and waits until the state is loaded that it is to serve.
+    /// Applies metadata records, and waits until the shard is loaded.
     async fn decide(&mut self, records: Vec<MetadataRecord>) {
         let before = self.image.clone();
         testing::apply(&mut self.image, records);
@@ -131,7 +131,7 @@ impl Node {
     }
 }
 
-/// This node leads, and has one follower.
+/// A partition that this node leads, with one follower.
 fn led(epoch: i32, isr: &[NodeId]) -> PartitionRegistration {
     PartitionRegistration {
         replicas: vec![NODE, OTHER],
@@ -142,7 +142,7 @@ fn led(epoch: i32, isr: &[NodeId]) -> PartitionRegistration {
     }
 }
 
-/// Two brokers, and the topic that this node leads.
+/// The records that register two brokers and create the topic that this node leads.
 fn created(isr: &[NodeId]) -> Vec<MetadataRecord> {
     vec![
         MetadataRecord::BrokerRegistered(testing::broker(NODE)),
@@ -180,7 +180,7 @@ async fn a_state_goes_on_through_leader_epochs_until_another_node_has_led() {
         while held.log_offsets().log_end == Offset::ZERO {
             tokio::task::yield_now().await;
         }
-        // The other replica, which lacks it, is not waited for any more.
+        // The follower, which lacks the record, leaves the ISR, so the commit no longer waits for it.
         node.decide(changed(led(epoch, &[NODE]))).await;
         assert_eq!(asked.await.unwrap(), answer, "epoch {epoch}");
         assert_eq!(node.add(1).await, Ok(Ok(3)));

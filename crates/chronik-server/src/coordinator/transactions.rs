@@ -1,6 +1,6 @@
 //! The transaction coordinator: transactional ids, served by the runtime from `__transaction_state`.
 //!
-//! Absent: the rules (`chronik-coordinator`), the wire (`api/transactions`), and the sending of
+//! Absent: the state machine (`chronik-coordinator`), the request handlers (`api/transactions`), and the sending of
 //! markers (`tasks/transaction_markers`).
 
 mod eviction;
@@ -61,7 +61,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The budget of all transactional ids.
+    /// The memory budget of all transactional ids.
     pub(crate) fn memory(&self) -> &CoordinatorMemory {
         &self.runtime.settings.memory
     }
@@ -75,8 +75,8 @@ impl TransactionCoordinator {
         self.runtime.place(image, transactional_id)
     }
 
-    /// InitProducerId or EndTxn: the id and epoch that the producer continues with. `None` if nothing
-    /// was done because the request needs an unused producer id.
+    /// Handles InitProducerId or EndTxn, and returns the id and epoch that the producer continues with. Returns `None`
+    /// if nothing was done because the request needs an unused producer id.
     pub(crate) async fn update_producer(
         &self,
         image: &MetadataImage,
@@ -93,7 +93,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// [`Operation::Import`]. Returns false if the id was used here since.
+    /// Runs [`Operation::Import`]. Returns false if the transactional id has been used in this cluster in the meantime.
     pub(crate) async fn import(
         &self,
         image: &MetadataImage,
@@ -123,8 +123,8 @@ impl TransactionCoordinator {
         self.operate(image, transactional_id, add).await.map(drop)
     }
 
-    /// For a partition leader: the first protocol verifies that each partition is in the producer's
-    /// transaction, and the second adds it.
+    /// Serves a partition leader's check. Transaction version 1 verifies that each partition is in the producer's
+    /// transaction, and version 2 adds the partitions.
     pub(crate) async fn check_partitions(
         &self,
         image: &MetadataImage,
@@ -172,8 +172,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The matching transactional ids that this node coordinates. Fails while a shard is loading,
-    /// because the client would take a partial list for the whole.
+    /// The matching transactional ids that this node coordinates. Fails while a shard is loading, because the client
+    /// would mistake a partial list for a complete one.
     pub(crate) async fn list(
         &self,
         filter: &ListFilter,
@@ -199,7 +199,7 @@ impl TransactionCoordinator {
         self.runtime.reload(image, partition);
     }
 
-    /// Applies a metadata change, after the partitions have. Called in the order of the metadata log.
+    /// Applies a metadata change after the replica manager has applied it. Called in the order of the metadata log.
     pub(crate) fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
         self.runtime.apply(image, delta);
     }
@@ -224,7 +224,7 @@ impl TransactionCoordinator {
         match self.runtime.ask(shard, request, None).await? {
             Reply::Failed(code) => Err(code),
             Reply::MemoryFull => {
-                // Clients retry, so the log has the first refusal and ever fewer of the others.
+                // Clients retry, so a refusal is logged only when the count reaches a power of two.
                 let refused = self.metrics.refused_for_memory.inc() + 1;
                 if refused.is_power_of_two() {
                     tracing::warn!(

@@ -1,5 +1,5 @@
-//! The state of a shard that another node serves: kept up to date beside the replica of its log,
-//! so that this node can take over at once.
+//! The standby state of a shard that another node serves. It is kept up to date from the local replica, so that this
+//! node can take over at once.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use super::load::{Loaded, keep_warm};
 use super::served_shard::ServedShard;
 use crate::replica::partition::Partition;
 
-/// A task that follows a shard's log. It ends when this is dropped.
+/// The handle of a task that replays a shard's log on a follower. The task ends when the handle is dropped.
 pub(super) struct Warm<S> {
     topic: TopicId,
     stop: oneshot::Sender<()>,
-    /// What it has, once it is stopped.
+    /// Receives the replayed state once the task has stopped.
     state: oneshot::Receiver<Option<Loaded<S>>>,
 }
 
@@ -31,18 +31,18 @@ impl<S: ServedShard> Warm<S> {
         let (clock, settings) = (env.clock.clone(), settings.clone());
         task::spawn_owner(&env.exit, "standby coordinator", async move {
             let loaded = keep_warm::<S>(&clock, &partition, &settings, stopped).await;
-            // The partition may have left this node.
+            // The receiver is gone if the replica has been removed from this node.
             let _ = give.send(loaded);
         });
         Self { topic, stop, state }
     }
 
-    /// Whether it follows a log of this topic; one that gave up follows none.
+    /// Whether the task is still running and replays a log of this topic.
     pub(super) fn follows(&self, topic: TopicId) -> bool {
         self.topic == topic && !self.stop.is_closed()
     }
 
-    /// Stops it, and takes over what it has.
+    /// Stops the task, and returns the state that it has replayed.
     pub(super) async fn finish(self) -> Option<Loaded<S>> {
         drop(self.stop);
         self.state.await.ok().flatten()

@@ -1,4 +1,4 @@
-//! Collects what the rules for a node need: certificates, addresses, the disk, and the sizes of partitions.
+//! Collects the input for a node's rules: certificates, addresses, the disk, and the sizes of partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,10 +18,10 @@ use futures_util::future::join_all;
 use super::Diagnostics;
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// The most topics that are checked for a hot partition in one round: the largest.
+/// The most topics that are checked for a hot partition in one round. The largest are chosen.
 const HOT_TOPICS_MAX: usize = 20;
 
-/// The records of a topic's replicas on this node.
+/// The record counts of a topic's replicas on this node.
 #[derive(Default)]
 struct Spread {
     records: i64,
@@ -29,7 +29,7 @@ struct Spread {
 }
 
 impl Diagnostics {
-    /// What is cheap enough to check for each request.
+    /// Runs the checks that are cheap enough to repeat for each request.
     pub(super) fn check_now(&self, image: &MetadataImage) -> Vec<Finding> {
         let (now, me) = (self.now(), self.node.config.node_id);
         let mut findings = self
@@ -116,7 +116,8 @@ impl Diagnostics {
         for partition in &partitions {
             let (topic, number) = partition.key();
             log_bytes += partition.size_bytes();
-            // A replica that catches up grows only to the size of its leader's.
+            // Only in-sync replicas count, because a replica that is catching up grows only until it reaches the
+            // leader's size.
             let Some(state) = image
                 .topic_by_id(topic)
                 .and_then(|it| it.partition(number))
@@ -212,7 +213,8 @@ impl Diagnostics {
         findings.collect()
     }
 
-    /// Without a further listener that every node has on its own loopback address, for local tools.
+    /// The advertised addresses of each listener. An additional listener that has the same loopback port on every node
+    /// is left out, because it is meant for local tools.
     fn advertised(&self, image: &MetadataImage) -> Vec<Advertised<'_>> {
         let is_loopback = |host: &str| {
             host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

@@ -1,4 +1,4 @@
-//! Completes the samples of this node's groups with what the partitions' leaders know, and has them judged.
+//! Completes the samples of this node's groups with data from the partitions' leaders, and evaluates them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use chronik_types::{NodeId, Offset, PartitionId, TRANSACTION_STATE};
 use super::Diagnostics;
 use crate::tables::NodeAccess;
 
-/// One offset is judged for each so many bytes of the memory budget.
+/// One committed offset is evaluated for each this many bytes of the memory budget.
 const BUDGET_BYTES_PER_OFFSET: usize = 2048;
-/// Samples are collected until they have so many offsets, and then judged together.
+/// Samples are collected until they have this many offsets, and are then evaluated together.
 const BATCH_OFFSETS: usize = 4000;
 
-/// The positions to ask one leader about, and where its responses belong.
+/// The positions to query on one leader, and the slots that receive the results.
 #[derive(Default)]
 struct Question<'a> {
     topics: Vec<(String, Vec<Position>)>,
@@ -27,7 +27,7 @@ struct Question<'a> {
 }
 
 impl Diagnostics {
-    /// Returns a finding if some groups could not be judged.
+    /// Evaluates this node's groups. Returns a finding if some groups could not be evaluated.
     pub(super) async fn judge_groups(&self, access: &Arc<dyn NodeAccess>) -> Option<Finding> {
         let (now, image, groups) = (self.now(), self.node.image(), &self.node.groups);
         let Ok(client) = self.connect(access).await else {
@@ -139,7 +139,7 @@ impl Diagnostics {
         questions
     }
 
-    /// Responds to a coordinator.
+    /// Serves a group coordinator's query about the logs at the given positions.
     pub(crate) async fn logs(self: &Arc<Self>, topics: Vec<(String, Vec<Position>)>) -> Logs {
         tokio::time::timeout(
             chronik_client::each_node::NODE_TIMEOUT,

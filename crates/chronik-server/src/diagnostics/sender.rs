@@ -1,4 +1,5 @@
-//! The requests to `chronik.alerts.url` and `chronik.alerts.heartbeat.url`. No error or log line has a URL's path.
+//! The requests to `chronik.alerts.url` and `chronik.alerts.heartbeat.url`. Errors and log lines never contain a URL's
+//! path.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use super::Diagnostics;
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// The longest `Retry-After` that is obeyed.
 const PAUSE_MAX: Duration = Duration::from_secs(900);
-/// For so many rounds after a failure, a node leaves the sending to one that has had none.
+/// For this many rounds after a failed request, a node leaves the sending to a node that has had no failure.
 const FAILURE_ROUNDS: i64 = 20;
 const HEARTBEAT_ROUNDS: u32 = 2;
 
@@ -111,7 +112,7 @@ impl Receivers {
 }
 
 impl Receiver {
-    /// Without a message it sends a GET request.
+    /// Posts the message, or sends a GET request if there is no message.
     async fn request(&self, message: Option<Message>) -> Result<(), Failed> {
         let failed = |error: String| Failed {
             error,
@@ -143,7 +144,7 @@ impl Receiver {
 }
 
 impl Diagnostics {
-    /// Sends one message a round at most. What fails stays in the ledger.
+    /// Sends at most one message per round. Alerts that cannot be delivered stay unsent in the ledger.
     pub(super) async fn keep_sending(&self) {
         let Some(receiver) = &self.receivers.alerts else {
             return;
@@ -187,7 +188,7 @@ impl Diagnostics {
         }
     }
 
-    /// Sends a request to each URL that this node has.
+    /// Sends a test request to each URL that is configured on this node.
     pub(crate) async fn test(&self) -> Vec<Delivery> {
         let test = async |receiver: &Option<Receiver>, has_message: bool| {
             let receiver = receiver.as_ref()?;

@@ -1,4 +1,5 @@
-//! The events of a node, and the file that keeps them and the ledger across restarts. Nothing depends on that file.
+//! A node's events, and the file that preserves the events and the ledger across restarts. The node works without that
+//! file.
 
 use std::io;
 use std::sync::Arc;
@@ -29,13 +30,13 @@ pub struct EventLog {
 }
 
 impl EventLog {
-    /// Keeps a line.
+    /// Adds an event.
     pub fn push(&self, event: Event) {
         self.events.lock().push(event);
         self.changed.notify_one();
     }
 
-    /// `read` must not log.
+    /// Runs `read` on the events. `read` must not log, because the logger takes the same lock.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Events) -> T) -> T {
         read(&self.events.lock())
     }
@@ -78,7 +79,7 @@ impl Diagnostics {
         }
     }
 
-    /// Returns the size of the file.
+    /// Writes the events and the ledger to the file, and returns its size.
     pub(crate) async fn save(&self) -> usize {
         let _turn = self.saving.lock().await;
         let ledger = self.state.lock().ledger.clone();
@@ -105,7 +106,7 @@ impl Diagnostics {
                 .await?;
             Ok::<_, io::Error>(size)
         };
-        // A full disk has a warning of its own, and the events stay in memory.
+        // A debug message is enough, because a full disk has its own warning and the events stay in memory.
         written.await.unwrap_or_else(|error| {
             tracing::debug!(%error, "cannot write diagnostics.json");
             0

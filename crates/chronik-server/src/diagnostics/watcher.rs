@@ -1,4 +1,5 @@
-//! Copies the ledger from the other nodes, and updates it if this node has the least rank among those that respond.
+//! Merges the other nodes' ledgers into this node's. The node with the lowest rank among the nodes that respond is the
+//! watcher, and updates the ledger.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ impl Diagnostics {
         loop {
             clock.sleep_until(next).await;
             next = clock.now() + self.interval();
-            // A node before 0.5.0 would deny the internal client's requests, and seem to be unhealthy.
+            // A node older than 0.5.0 would deny the internal client's requests, and so would appear unhealthy.
             let image = self.node.image();
             if image
                 .brokers()
@@ -51,7 +52,7 @@ impl Diagnostics {
         }
     }
 
-    /// What the other nodes copy.
+    /// This node's rank and ledger, which the other nodes fetch.
     pub(crate) fn watch(&self) -> Watch {
         Watch {
             rank: self.rank(),
@@ -67,7 +68,7 @@ impl Diagnostics {
         self.receivers.rank(self.now(), me, is_serving)
     }
 
-    /// Returns whether this node is the watcher.
+    /// Merges the other nodes' ledgers, and returns whether this node is the watcher.
     async fn synchronize(&self, client: Option<&Client>) -> bool {
         let Some(client) = client else { return true };
         let image = self.node.image();
@@ -100,7 +101,8 @@ impl Diagnostics {
             }
         };
         let has_offline = findings.iter().any(|it| it.is(code::PARTITIONS_OFFLINE));
-        // A node that does not respond has not resolved its findings, but its groups have another coordinator.
+        // A finding ends only if it was checked again. The findings of a node that does not respond therefore stay
+        // open, except those about its groups, which move to another coordinator.
         let was_checked = |finding: &Finding| {
             let Some(overview) = overview
                 .as_ref()

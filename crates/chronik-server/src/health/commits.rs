@@ -1,4 +1,4 @@
-//! Samples what the partitions that this node leads wait for. An idle partition is not visited.
+//! Samples how long the partitions that this node leads wait for each follower. Idle partitions are not visited.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,16 +9,17 @@ use chronik_types::{Instant, NodeId, Offset};
 use crate::broker::Broker;
 use crate::replica::replication::{TopicIdPartition, Transfer};
 
-/// In a bulk transfer, a follower holds up a partition only if it takes this many times as long as another.
+/// During a bulk transfer, a follower counts as delaying a partition only if its lag is this many times that of another
+/// follower.
 const FACTOR: u32 = 8;
 
 /// A leader whose commits wait for less than this keeps up with its load.
 const PROMPT: Duration = Duration::from_millis(125);
 
-/// What the last samples have shown.
+/// The state from the most recent samples.
 #[derive(Default)]
 pub(super) struct Commits {
-    /// The partitions with uncommitted records: each one's high watermark, and since when it has stood there.
+    /// For each partition with uncommitted records: its high watermark, and since when it has been unchanged.
     pub(super) uncommitted: BTreeMap<TopicIdPartition, (Offset, Instant)>,
     sent: u64,
     /// Moving averages: the bytes that are sent to followers per sample, and the longest wait.
@@ -27,10 +28,12 @@ pub(super) struct Commits {
 }
 
 impl Commits {
-    /// Returns the longest wait for each follower. One that has stepped aside is measured as if commits waited for it.
-    /// So is a follower that must catch up to replace it in the ISR: if both are slow, this leader is the cause.
+    /// Returns the longest commit wait for each follower. A follower that has stepped aside is measured as if commits
+    /// still waited for it. The same applies to a follower that must catch up to replace it in the ISR, because if both
+    /// are slow, this leader is the cause.
     ///
-    /// A bulk transfer explains waits, unless another leader moves as much without any (`best_throughput`).
+    /// Waits during a bulk transfer are ignored, unless another leader reaches the same throughput without waiting
+    /// (`best_throughput`).
     pub(super) fn sample(
         &mut self,
         node: &Broker,
@@ -104,7 +107,7 @@ impl Commits {
         }
     }
 
-    /// How long each partition with uncommitted records has committed nothing.
+    /// For each partition with uncommitted records, the time since its high watermark last advanced.
     pub(super) fn waiting(
         &self,
         now: Instant,

@@ -1,10 +1,12 @@
-//! Watches this node's disk (decision 0051). Its fault reaches the controller with the node's report.
+//! Monitors this node's disk (decision 0051). A disk fault is sent to the controller in the node's report.
 //!
-//! - `probe`: test writes and reads. - `evidence`: what they and the logs have seen. - `wire`: the peers' latencies.
-//! - `removal`: ends a node whose files were removed.
+//! - `probe`: test writes and reads.
+//! - `evidence`: the latencies and failures that the probes and the logs have observed.
+//! - `wire`: the peers' latencies.
+//! - `removal`: stops a node whose files were removed.
 //!
-//! Absent: the verdict (`chronik-replication`), a full volume (`resources/disk_space.rs`), and the fencing of a node
-//! whose writes hang (`tasks/lifecycle/heartbeats.rs`).
+//! Absent: deciding whether the disk is faulty (`chronik-replication`), a full volume (`resources/disk_space.rs`), and
+//! the fencing of a node whose writes hang (`tasks/lifecycle/heartbeats.rs`).
 
 mod evidence;
 mod probe;
@@ -45,7 +47,7 @@ impl DiskHealth {
         self.monitor.lock().fault()
     }
 
-    /// Responds to a peer that compares its disk with this one.
+    /// Returns this disk's latency to a peer, which compares it with its own.
     pub(crate) fn respond(&self) -> Bytes {
         wire::encode(self.monitor.lock().reported())
     }
@@ -68,7 +70,7 @@ impl DiskHealth {
         }
     }
 
-    /// Runs for ever.
+    /// Runs the probes and the disk checks. Never returns.
     pub(crate) async fn run(&self, probe_interval: Duration) {
         let probes = Probes::new(&self.node);
         tokio::join!(
@@ -120,7 +122,7 @@ impl DiskHealth {
     }
 }
 
-/// The other brokers that could take over.
+/// The other active brokers, which could take over this node's partitions.
 fn peers(node: &Broker, image: &MetadataImage) -> impl Iterator<Item = NodeId> {
     let active = image.brokers().filter(|broker| broker.is_active());
     active

@@ -13,7 +13,8 @@ use prometheus_client::metrics::MetricType;
 use super::ClusterHealth;
 use crate::replica::partition::Partition;
 
-/// A link whose probes have failed for this long is reported, and so is a partition that has committed nothing.
+/// A link is reported once its probes have failed for this long, and a partition once it has committed nothing for this
+/// long.
 const REPORTED_AFTER: Duration = Duration::from_secs(3);
 
 impl ClusterHealth {
@@ -45,7 +46,7 @@ impl ClusterHealth {
                 .peers
                 .get(id)
                 .is_some_and(|waits| waits.commits.recent.is_stalled);
-            // Then the fault is not in the link.
+            // If the peer has stalls of its own, the fault is in the peer and not in the link.
             let has_own_stalls = peer.report(now).is_some_and(|report| {
                 let waited = monitor
                     .report
@@ -72,7 +73,7 @@ impl ClusterHealth {
                 );
                 ("full", detail, true)
             } else if overloaded.contains(id) {
-                // That node names its clients.
+                // The overloaded node reports this link itself, with the names of its clients.
                 return None;
             } else if peer.link.is_intermittent(now) {
                 (
@@ -85,7 +86,8 @@ impl ClusterHealth {
                     "slow",
                     "replication waits for it; check for packet loss, the bandwidth and the load"
                         .to_owned(),
-                    // Occasional waits for which no node has stepped aside are those of a busy cluster.
+                    // Occasional waits are normal in a busy cluster, so they are a problem only if one of the two nodes
+                    // has stepped aside.
                     is_stalled || [*id, me].into_iter().any(is_aside),
                 )
             } else {
@@ -117,7 +119,8 @@ impl ClusterHealth {
             .collect()
     }
 
-    /// The end of a sentence about a node whose disk has a fault, or that is still aside for one.
+    /// Describes a node's disk fault, or the past fault for which it is still stepped aside. The text completes a
+    /// sentence that begins with the node's name.
     pub(crate) fn disk_fault_text(&self, image: &MetadataImage, node: NodeId) -> Option<String> {
         let published = image.broker(node).and_then(|broker| broker.disk_fault);
         let own = self

@@ -1,6 +1,7 @@
 //! Keeps this node's samples and its peers' reports, and passes them to the supervisor.
 //!
-//! A wait does not count against a peer for the time that distance, a catch-up or a pause of this process explains.
+//! The part of a wait that is caused by network distance, a catch-up or a pause of this process does not count against
+//! a peer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,28 +23,33 @@ use crate::broker::Broker;
 use crate::metadata::quorum::{LEADER_CONTACT_TIMEOUT, end_of};
 use crate::replica::replication::Transfer;
 
-/// How long probes must fail, beyond a broker session: a node that is silent altogether is fenced first.
+/// How much longer than a broker session the probes must fail before the link counts as failed. This way, a node that
+/// is completely unreachable is fenced first.
 const FAILURE_BEYOND_SESSION: Duration = Duration::from_millis(2500);
-/// The same for stalls.
+/// How much longer than a broker session the waits must last before they count as a stall.
 const STALL_BEYOND_SESSION: Duration = Duration::from_millis(3500);
-/// Work that needs a connection tries again within this time.
+/// Work that is blocked on a new connection retries within this time.
 const BLOCKED_SPAN: Duration = Duration::from_secs(6);
-/// An older report is not used.
+/// A peer's report is ignored once it is older than this.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
-/// The round trips that a follower's lag spans on a healthy link, and the longest one that counts as distance.
+/// The number of round trips that a follower's lag spans on a healthy link, and the longest round trip that is
+/// attributed to network distance.
 const ROUND_TRIPS: u32 = 4;
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
-/// The most that a slow probe counts. It is no stall, but shows which end of a stall has the narrow links.
+/// The cap on a slow probe's delay. A slow probe is not a stall, but it shows which of the two nodes in a stall has the
+/// slow links.
 const PROBE_DELAY_MAX: Duration = Duration::from_millis(400);
-/// The waits that a catch-up explains: for the node that catches up, and for the others, which serve it.
+/// The waits that are tolerated during a catch-up: for the node that is catching up, and for the other nodes, which
+/// serve it.
 const CATCH_UP_ALLOWANCE: Duration = Duration::from_secs(5);
 const SERVING_ALLOWANCE: Duration = Duration::from_secs(1);
 /// A node that lacks committed metadata and applies none for this long is cut off.
 const BEHIND_MAX: Duration = Duration::from_secs(5);
-/// The same for a node that has reason to think that the missing metadata replaces it.
+/// Replaces [`BEHIND_MAX`] for a node that is due to step aside or has a failing link, because the missing metadata may
+/// move its leaderships.
 const SUSPECT_BEHIND_MAX: Duration = Duration::from_secs(1);
 
-/// What was measured at one moment.
+/// The measurements of one sample.
 pub(super) struct Sample {
     pub(super) now: Instant,
     /// How late the sample is, because this process did not run.
@@ -55,7 +61,7 @@ pub(super) struct Sample {
     pub(super) disk_fault: Option<DiskFault>,
 }
 
-/// What follows from a sample.
+/// The conclusions from a sample.
 pub(super) struct Outcome {
     pub(super) assessment: Assessment,
     pub(super) is_cut_off: bool,
@@ -65,7 +71,7 @@ pub(super) struct Outcome {
 pub(super) struct Monitor {
     pub(super) peers: BTreeMap<NodeId, Peer>,
     pub(super) supervisor: Supervisor,
-    /// This node's, as of the last sample.
+    /// This node's report, as of the last sample.
     pub(super) report: Report,
     own: WaitHistory,
     /// The bytes of all responses to clients, at the last sample.
@@ -82,9 +88,11 @@ pub(super) struct Peer {
     pub(super) link: WaitHistory,
     pub(super) commits: WaitHistory,
     failure: Option<Failure>,
-    /// The shortest so far. Small messages count too, or a narrow link would pass for a long one.
+    /// The shortest round trip so far. Small messages count too, because otherwise low bandwidth would be mistaken for
+    /// distance.
     round_trip: Option<Duration>,
-    /// How much longer the last probe took, and the last two on new connections, which are larger.
+    /// How much longer than `round_trip` the last probe took. The next field has the same for the last two large
+    /// probes, which are sent on new connections.
     probe_delay: Duration,
     large_probe_delays: [Duration; 2],
     report: Option<(Report, Instant)>,
@@ -94,7 +102,7 @@ pub(super) struct Peer {
 struct Failure {
     since: Instant,
     reason: LinkFailure,
-    /// How many small messages in a row were answered promptly meanwhile.
+    /// How many consecutive small messages got a prompt response while the probes were failing.
     small_messages: u32,
 }
 
@@ -171,7 +179,7 @@ impl Peer {
         })
     }
 
-    /// Whether only new connections fail, and no work needs one.
+    /// Whether the failure has no effect for now: only new connections fail, and no work needs a new connection.
     fn is_dormant(&self, now: Instant, work_blocked_at: Option<Instant>) -> bool {
         self.failure.as_ref().is_some_and(|failure| {
             failure.reason != LinkFailure::LargePackets
@@ -192,7 +200,7 @@ impl Peer {
 }
 
 impl Monitor {
-    /// Keeps a report, unless it comes from a process that has not registered or was replaced.
+    /// Stores a peer's report, unless it comes from a process that has not registered or was replaced.
     pub(super) fn receive(&mut self, now: Instant, from: NodeId, report: Report) {
         if let Some(peer) = self.peers.get_mut(&from)
             && report.broker_epoch >= Some(peer.broker_epoch)
@@ -201,7 +209,7 @@ impl Monitor {
         }
     }
 
-    /// The most that another leader replicates without waiting.
+    /// The highest throughput at which another leader replicates without commit waits.
     pub(super) fn best_throughput(&self, now: Instant) -> u64 {
         self.peers
             .values()
@@ -219,7 +227,8 @@ impl Monitor {
         let (me, now, quorum) = (node.config.node_id, sample.now, &sample.quorum);
         self.awake_since.take_if(|_| sample.late > SAMPLE_INTERVAL);
         let awake = now.since(*self.awake_since.get_or_insert(now));
-        // Outside its ISRs, all that a node replicates may be committed already.
+        // A catch-up does not count for a node with a fault: it is outside its ISRs, so all that it replicates may
+        // already be committed.
         let is_catching_up = node
             .replicas
             .replication()
@@ -281,7 +290,8 @@ impl Monitor {
         let is_behind = self
             .behind_since
             .is_some_and(|since| now.since(since) >= behind_max);
-        // After a start or a pause, the controller has had no time to be heard.
+        // Right after a start or a pause, this node has had no time to hear from the controller, so the silence does
+        // not count yet.
         let is_unheard = !has_controller && (awake >= LEADER_CONTACT_TIMEOUT || self.was_cut_off);
         self.was_cut_off = is_unheard || is_behind;
         Outcome {
@@ -290,7 +300,7 @@ impl Monitor {
         }
     }
 
-    /// Returns a moving average in bytes per second.
+    /// Samples the traffic to clients, and returns its moving average in bytes per second.
     fn record_client_load(&mut self, node: &Broker) -> u64 {
         let sent = node.metrics.total_bytes_out();
         let bytes = sent - self.sent_to_clients.replace(sent).unwrap_or(sent);
@@ -345,7 +355,7 @@ impl Monitor {
                 .record(now, if is_dormant { Duration::ZERO } else { failing });
             let explained = allowance(is_catching_up || peer.is_catching_up(now))
                 + peer.round_trip.unwrap_or_default() * ROUND_TRIPS;
-            // The followers of a node that is cut off may have left it for another leader.
+            // Waits are ignored while this node is cut off, because its followers may have moved to another leader.
             let waited = sample
                 .commits
                 .get(id)
@@ -370,7 +380,8 @@ impl Monitor {
     }
 }
 
-/// A node of an older release writes its disk fault to the metadata itself.
+/// A node's health from its report. For a node of an older release, the disk fault is read from the metadata, where
+/// that node writes it.
 fn health_of(image: &MetadataImage, node: NodeId, report: &Report) -> NodeHealth {
     let mut health = report.health.clone();
     if !image.node_supports(node, ChronikVersion::HealthReports) {

@@ -1,7 +1,8 @@
 //! Tests the link to every other broker once a second, and exchanges reports with it.
 //!
-//! A probe is larger than an Ethernet frame. At intervals it opens a new connection, and is then larger than a jumbo
-//! frame. While probes fail, a second connection carries the reports: it is never renewed, and has only small messages.
+//! A probe is larger than an Ethernet frame. At intervals, a probe opens a new connection and is padded to more than a
+//! jumbo frame. While probes fail, a second connection carries the reports. That connection is never renewed, and
+//! carries only small messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ const SAMPLES_PER_PROBE: u64 = 2;
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(15);
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
 
-/// The tasks that probe, one for each broker epoch of a peer.
+/// The probe tasks, one for each broker epoch of a peer.
 pub(super) struct Probes {
     patience: Duration,
     tasks: BTreeMap<(NodeId, BrokerEpoch), Owners>,
@@ -44,7 +45,7 @@ impl Probes {
         }
     }
 
-    /// Called with each sample.
+    /// Starts and stops probe tasks to match the brokers in `image`, and triggers the probes. Called with each sample.
     pub(super) fn follow(&mut self, health: &Arc<ClusterHealth>, image: &MetadataImage) {
         let node = &health.node;
         let is_current = |peer: NodeId, epoch: BrokerEpoch| {
@@ -126,7 +127,8 @@ impl Prober {
         }
     }
 
-    /// Shorter while commits wait, because a node may soon step aside, which needs new connections.
+    /// The interval is shorter while commits are stalled, because a node may soon step aside, which needs new
+    /// connections.
     fn reconnect_interval(&self) -> Duration {
         let now = self.now();
         if self.with_peer(|peer| peer.commits.has_current_stall(now)) == Some(true) {
@@ -150,7 +152,7 @@ impl Prober {
         }
     }
 
-    /// Returns the round trip time. A connection that fails is closed.
+    /// Exchanges reports with the peer, and returns the round trip time. A connection that fails is closed.
     async fn exchange(
         &self,
         kept: &mut Option<ProbeConnection>,

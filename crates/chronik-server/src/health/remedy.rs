@@ -1,4 +1,5 @@
-//! On the controller, makes the metadata follow the assessment. If a voter is healthier, it takes over first.
+//! On the controller, writes the health assessment to the metadata. If another voter is healthier, the controller's
+//! role is first handed over to that voter.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,10 +17,10 @@ use futures_util::future::join_all;
 use crate::broker::Broker;
 use crate::metadata::successor::Successors;
 
-/// How long a decision may take, and the least time between two attempts to hand over.
+/// The time limit of a controller request, and the minimum time between two handover attempts.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
 
-/// Runs for ever.
+/// Runs the handover and publishing loops. Never returns.
 pub(super) async fn run(node: &Broker, raft: &RaftNode) {
     let successors = Successors::new(raft.clone(), node.assessment.subscribe());
     tokio::join!(biased; hand_over(node, raft, &successors), publish(node, raft, &successors));
@@ -46,7 +47,8 @@ async fn hand_over(node: &Broker, raft: &RaftNode, successors: &Successors) {
     }
 }
 
-/// A broker's status is submitted again after each change of the metadata, which may have put it into an ISR.
+/// Submits each broker's status to the controller. It is submitted again after each metadata change, which may have
+/// added the broker to an ISR.
 async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
     let mut assessments = node.assessment.subscribe();
     let mut published = None;
@@ -55,7 +57,8 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         let assessment = assessments.borrow().clone();
         let image = Arc::clone(&raft.image().borrow());
         let state = Some((assessment.clone(), image.applied()));
-        // An entry that a sick controller cannot replicate would delay its handover.
+        // Nothing is submitted during a handover, because an entry that the unhealthy controller cannot replicate would
+        // delay it.
         let is_handing_over = assessment.aside.contains_key(&node.config.node_id)
             && may_hand_over(node, &image)
             && successors.healthier().is_some();
@@ -73,7 +76,7 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
             }
             continue;
         }
-        // Submitted together, they take one entry of the log, which matters beside a slow disk.
+        // The statuses are submitted together so that they share one log entry, which matters when a disk is slow.
         let submissions = statuses(&image, &assessment)
             .into_iter()
             .map(|(broker, status)| submit(node, broker, status));
@@ -85,13 +88,13 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         restored = assessment.restored;
         if !restored.is_empty() {
             let elected = elect_preferred_leaders(node, |preferred| restored.contains(&preferred));
-            // The next change of the metadata repeats it.
+            // After a timeout, the election is retried at the next metadata change.
             let _ = tokio::time::timeout(CONTROLLER_WAIT, elected).await;
         }
     }
 }
 
-/// The controller of an older release expects that from each node.
+/// Submits this node's own disk fault, as a controller of an older release expects from each node.
 async fn publish_own_disk_fault(
     node: &Broker,
     image: &MetadataImage,
@@ -108,7 +111,8 @@ async fn publish_own_disk_fault(
     }
 }
 
-/// Those of the returning brokers come first, so that never more than a minority is aside.
+/// The status to submit for each broker. Returning brokers come first, so that at most a minority is ever stepped
+/// aside.
 fn statuses<'a>(
     image: &'a MetadataImage,
     assessment: &Assessment,
@@ -136,7 +140,7 @@ fn statuses<'a>(
         let of_waits =
             wanted.cause.or(broker.aside).is_some() && image.has_level(ChronikVersion::Progress);
         let mut both = [of_disk, of_waits.then_some(status)];
-        // A broker that is aside for another cause now does not return in between.
+        // The new cause is set before the old cause is cleared, so that the broker does not return in between.
         if wanted.disk_fault.is_none() {
             both.reverse();
         }
@@ -145,7 +149,7 @@ fn statuses<'a>(
     statuses
 }
 
-/// Whether the current reports say that no serving broker can fetch from the node.
+/// Whether the current reports show that no serving broker can fetch from the node.
 fn is_unreachable(image: &MetadataImage, assessment: &Assessment, node: NodeId) -> bool {
     let failure = |from, to| assessment.failed_links.get(&(from, to)).copied();
     let mut serving = image
@@ -157,7 +161,7 @@ fn is_unreachable(image: &MetadataImage, assessment: &Assessment, node: NodeId) 
     })
 }
 
-/// Whether the controller has applied it.
+/// Submits a broker's status, and returns whether the controller has applied it.
 async fn submit(node: &Broker, broker: &BrokerRegistration, status: WantedStatus) -> bool {
     let request = UpdateBrokerStatus {
         node: broker.node,
@@ -172,7 +176,7 @@ async fn submit(node: &Broker, broker: &BrokerRegistration, status: WantedStatus
     let cause = match status {
         WantedStatus::Aside(cause) => cause,
         WantedStatus::Unreachable => Some(AsideCause::FailedLinks),
-        // A node logs its disk fault itself.
+        // A disk fault is not logged here, because the affected node logs it.
         _ => broker.aside,
     };
     match cause {
@@ -187,7 +191,7 @@ async fn submit(node: &Broker, broker: &BrokerRegistration, status: WantedStatus
     true
 }
 
-/// Elects those preferred leaders that are in sync and on a wanted broker.
+/// Elects the preferred leaders that are in the ISR and on a broker for which `is_wanted` holds.
 pub(crate) async fn elect_preferred_leaders(node: &Broker, is_wanted: impl Fn(NodeId) -> bool) {
     const PARTITIONS_PER_REQUEST: usize = 1000;
     let mut partitions = Vec::new();

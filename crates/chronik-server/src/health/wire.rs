@@ -32,13 +32,13 @@ impl Version {
     }
 }
 
-/// What a node tells its peers.
+/// The health report that a node sends to its peers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Report {
     pub(super) broker_epoch: Option<BrokerEpoch>,
-    /// The exclusive end of the metadata log that it has applied.
+    /// The exclusive end of the metadata log that the node has applied.
     pub(super) metadata_end: u64,
-    /// The bytes that it sends to followers in half a second; 0 while its commits wait.
+    /// The bytes that the node sends to followers in half a second, or 0 while its commits are delayed.
     pub(super) prompt_throughput: u64,
     pub(super) is_catching_up: bool,
     pub(super) health: NodeHealth,

@@ -1,4 +1,5 @@
-//! Requests that the console makes for its user, and the table writer for itself, on this node or through the internal listener.
+//! Requests that the console makes on behalf of its user, or that the table writer makes for itself. They are served on
+//! this node or forwarded through the internal listener.
 //!
 //! ```text
 //! request:  version u8, principal with groups, address string, kind u8, then for kind 0 a Kafka request,
@@ -36,7 +37,7 @@ const VERSION: u8 = 0;
 /// The size prefix of a Kafka frame.
 const SIZE_BYTES: usize = 4;
 
-/// What a console asks of a node.
+/// A request from the console to a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConsoleRequest {
     /// A Kafka request.
@@ -47,7 +48,7 @@ pub enum ConsoleRequest {
     Clients,
     /// The latest denials.
     Denials,
-    /// The followers that are out of sync, of the partitions that the node leads.
+    /// The out-of-sync followers of the partitions that the node leads.
     Followers,
     /// The traffic in each interval of the last hour.
     TrafficHistory,
@@ -57,12 +58,12 @@ pub enum ConsoleRequest {
     ClientInstances,
     /// The latest metrics of one client instance.
     ClientMetrics(Uuid),
-    /// The counters of one topic, or of each.
+    /// The traffic counters of one topic, or of every topic.
     TopicTraffic(Option<String>),
 }
 
 impl ConsoleRequest {
-    /// The level that the serving node must support, and the feature that an older one lacks.
+    /// The level that the serving node must support, and the name of the feature for the error message if it does not.
     const fn requirement(&self) -> (ChronikVersion, &'static str) {
         match self {
             Self::Kafka(_) | Self::Traffic | Self::Clients | Self::Denials | Self::Followers => {
@@ -79,7 +80,7 @@ impl ConsoleRequest {
     }
 }
 
-/// A request with the user that it is made for.
+/// A request, and the user on whose behalf it is made.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Forwarded {
     pub(super) principal: Principal,
@@ -88,7 +89,7 @@ pub(super) struct Forwarded {
 }
 
 impl Forwarded {
-    /// Has a node serve the request. The error is the reason why there is no response.
+    /// Sends the request to node `to`, which may be this node. The error explains why there is no response.
     pub(super) async fn send(self, node: &Arc<Services>, to: NodeId) -> Result<Bytes, String> {
         if to == node.config.node_id {
             return self.serve(node).await;
@@ -154,7 +155,8 @@ impl Forwarded {
         }
     }
 
-    /// In a task of its own, which ends with this future: a caller that is not polled must keep no turn from other clients.
+    /// Serves a Kafka request in its own task, which ends when this future is dropped. Otherwise, a caller that stops
+    /// polling could hold a permit that other clients wait for.
     async fn serve_kafka(self, node: Arc<Services>, request: Bytes) -> Result<Bytes, String> {
         let (_waiting, given_up) = oneshot::channel::<()>();
         task::detached(async move {
@@ -237,7 +239,7 @@ impl Forwarded {
 /// Serves the request of another node's console.
 pub(super) async fn respond(node: &Arc<Services>, body: &Bytes) -> Result<Bytes, String> {
     let forwarded = Forwarded::decode(body).map_err(|error| error.to_string())?;
-    // The other node may require no login.
+    // The login is checked here too, because the forwarding node may not require one.
     if node.config.sasl.is_http_login_required && forwarded.principal == Principal::anonymous() {
         return Err("the node requires a login".to_owned());
     }
@@ -247,7 +249,7 @@ pub(super) async fn respond(node: &Arc<Services>, body: &Bytes) -> Result<Bytes,
     forwarded.serve(node).await
 }
 
-/// Runs a Kafka request as the only one of a connection.
+/// Runs a Kafka request as if it were the only request of a new connection.
 async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result<Bytes, String> {
     let frame = Frame::charged(bytes, &node.budgets.requests, node.config.request_bytes_max);
     let frame = frame.await.map_err(|end| end.to_string())?;
@@ -272,7 +274,7 @@ async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result
     };
     let response = reply.into_bytes().await.map_err(|e| e.to_string())?;
     drop(held);
-    // There is no next request to hold back, so a quota delays the response.
+    // There is no next request to throttle, so a quota delays the response instead.
     if let Some(until) = connection.mute.until() {
         node.env.clock.sleep_until(until).await;
     }

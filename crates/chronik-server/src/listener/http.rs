@@ -1,7 +1,7 @@
-//! `/livez`, `/readyz`, `/can-restart`, `/caught-up`, `/metrics`, `/groups` and `/iceberg`.
+//! The HTTP listener: `/livez`, `/readyz`, `/can-restart`, `/caught-up`, `/metrics`, `/groups` and `/iceberg`.
 //!
-//! Open before anything else, so that a long recovery does not look like a dead process.
-//! `login` decides which client may see what. All other paths go to the console, if there is one.
+//! The listener opens before anything else, so that a long recovery does not look like a dead process. `login`
+//! authenticates and authorizes clients. All other paths go to the console, if there is one.
 
 mod connections;
 mod follower_lag;
@@ -41,7 +41,7 @@ use crate::telemetry::health::FilesStatus;
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::stalls::Stall;
 
-/// What the pages are made from; the node is there once it is constructed.
+/// The state from which the pages are rendered. `node` is set once the node is constructed.
 #[derive(Clone)]
 pub(crate) struct Pages {
     pub(crate) health: Health,
@@ -116,7 +116,7 @@ fn recovery_text(progress: &Progress) -> String {
     )
 }
 
-/// Absent while the node starts, and for a route that needs no login.
+/// `None` while the node starts, and for a route that needs no login.
 type MaybeViewer = Option<Extension<Viewer>>;
 
 async fn metrics(State(pages): State<Pages>, viewer: MaybeViewer) -> Response {
@@ -199,7 +199,8 @@ fn hide_forbidden(page: &mut Value, viewer: &Viewer) {
     }
 }
 
-/// Clients on other machines use names that the node cannot know, so only a loopback listener checks them.
+/// The host names that the listener accepts. Only a loopback listener checks the name, because clients on other
+/// machines use names that the node cannot know.
 fn accepted_hosts(address: SocketAddr) -> Hosts {
     match address.ip().to_canonical().is_loopback() {
         true => Hosts::KnownOrPrivate,
@@ -207,7 +208,8 @@ fn accepted_hosts(address: SocketAddr) -> Hosts {
     }
 }
 
-/// Keeps the pages of other web sites away. The health checks tell them nothing, and work under any name.
+/// Rejects requests from the pages of other web sites. The health checks reveal nothing sensitive, so they are served
+/// under any host name.
 async fn check_site(
     State(guard): State<Arc<(Guard, Hosts)>>,
     request: Request,
@@ -236,7 +238,8 @@ pub(crate) async fn serve(
     let guard = Arc::new((guard, accepted_hosts(address)));
     let router = router(pages.clone()).layer(middleware::from_fn_with_state(guard, check_site));
     let router = match console {
-        // Added after those layers: the console has a login of its own, and applies the guard more strictly.
+        // The console is added after the login and guard layers, because it has its own login and applies the guard
+        // more strictly.
         Some(console) => router.fallback_service(console(Gateway(pages))),
         None => router,
     };

@@ -1,6 +1,8 @@
-//! Serves the requests of a client inside this node, with its own principal: the table writer, `chronik.apply` or the diagnostics.
+//! Serves the requests of a client inside this node, which has its own principal: the table writer, `chronik.apply` or
+//! the diagnostics.
 //!
-//! Keeps: they run on the node's runtime. The writer's threads have a low priority, and must hold none of its locks.
+//! The requests always run on the node's runtime, because the table writer's threads have a low priority and must not
+//! hold the node's locks.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
@@ -36,7 +38,8 @@ impl InternalClient {
         }
     }
 
-    /// Dropping the future stops the work. `None` after a panic, and while the node stops.
+    /// Runs `work` on the node's runtime. Dropping the future cancels the work. Returns `None` after a panic, or while
+    /// the node shuts down.
     fn on_node<T: Send + 'static>(
         &self,
         work: BoxFuture<'static, T>,

@@ -1,13 +1,13 @@
-//! Kafka clients: the accept loop, and one connection's requests in and responses out, in order.
+//! The listener for Kafka clients: the accept loop, and the ordered processing of one connection's requests and
+//! responses.
 //!
 //! ```text
 //! frame ─► api::admit (the request takes effect) ─► queue of pending responses ─► socket
 //! ```
 //!
-//! A pipelined request (Produce) is admitted while earlier responses are pending; any other waits
-//! until the queue is empty. Keeps I14: a client's memory use is in its frames' reservations, and a
-//! client that does not read its responses is disconnected when others need that memory.
-//! Absent: the meaning of requests.
+//! A pipelined request (Produce) is admitted while earlier responses are pending. Any other request waits until the
+//! queue is empty. Keeps I14: a client's memory use is covered by its frames' reservations, and a client that does not
+//! read its responses is disconnected when other clients need that memory. Absent: the request handlers.
 
 mod login;
 mod overflow;
@@ -39,10 +39,10 @@ use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::Reservation;
 use crate::services::Services;
 
-/// The most connections of a listener that are accepted and have not run yet, as for each of Kafka's network threads.
-/// On a saturated node further ones wait in the kernel's backlog, so that a flood of handshakes and logins cannot queue
-/// up in front of connected clients. The permit is released when the connection's task starts, so a silent client holds
-/// none.
+/// The most accepted connections of a listener whose tasks have not started yet, as for each of Kafka's network
+/// threads. On a saturated node, further connections wait in the kernel's backlog, so that a flood of handshakes and
+/// logins cannot queue up in front of connected clients. The permit is released when the connection's task starts, so a
+/// silent client holds no permit.
 const UNSTARTED_MAX: usize = 20;
 
 /// Why a connection ended.
@@ -86,8 +86,8 @@ impl End {
     }
 }
 
-/// Accepts connections until it is aborted. Each connection is charged to the memory budget; while
-/// the budget is used up, new ones are in `overflow`, and clients that stall within a request are disconnected.
+/// Accepts connections until it is aborted. Each connection is charged to the memory budget. While the budget is used
+/// up, `overflow` handles new connections, and clients that stall in the middle of a request are disconnected.
 pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc<str>) {
     let protocol = node.config.protocol_of(&name);
     let slots = &node.budgets.connection_slots;
@@ -106,7 +106,8 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of descriptors or a client that gave up: neither ends the listener.
+                // The process may be out of file descriptors, or the client may have aborted. The listener continues in
+                // both cases.
                 tracing::warn!(event = "accept_failed", listener = %name, %error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
@@ -281,7 +282,8 @@ async fn serve(
         End::Refused(Refused::NoCluster | Refused::StaleAcls | Refused::CutOff)
             | End::Login(Failure::Unavailable(_))
     ) {
-        // franz-go takes an orderly close after its first request for missing SASL, and gives up.
+        // The connection is reset, because franz-go interprets an orderly close after its first request as missing
+        // SASL, and stops retrying.
         connection.writer.reset();
     } else {
         connection.writer.close().await;
@@ -301,7 +303,7 @@ struct Connection {
     has_admitted: bool,
     /// Present once a SASL login has succeeded.
     session: Option<Session>,
-    /// Present until the first request of a connection beyond the limit.
+    /// Set for a connection beyond the connection limit, until its first request.
     overflow: Option<Overflow>,
 }
 
@@ -366,7 +368,7 @@ impl Connection {
         }
     }
 
-    /// Holds back the first request of an application that has connected beyond the limit.
+    /// Delays the first request of an application that connected beyond the connection limit, until it gets a slot.
     async fn wait_for_slot(&mut self, frame: &Frame) {
         if let Some(overflow) = self.overflow.take() {
             Box::pin(overflow.admit(frame)).await;
@@ -382,8 +384,8 @@ impl Connection {
             Gate::Expired => return Err(self.flush(End::SessionExpired).await),
         }
         let (node, info) = (Arc::clone(&self.node), Arc::clone(&self.info));
-        // A first request may wait for an election. franz-go gives up if its connection is then closed
-        // in the orderly way, as it would be if this process were killed.
+        // A first request may wait for an election. If this process were killed meanwhile, the kernel would close the
+        // connection in an orderly way and franz-go would stop retrying, so the socket is set to reset instead.
         let is_first = frame.api_key != chronik_protocol::ApiKey::ApiVersions.code()
             && !std::mem::replace(&mut self.has_admitted, true);
         if is_first {
@@ -412,7 +414,7 @@ impl Connection {
         }
     }
 
-    /// Sends a response. `is_admitting` says whether a later request is being admitted meanwhile.
+    /// Sends a response. `is_admitting` is true if a later request is being admitted meanwhile.
     async fn answer(
         &mut self,
         answer: Result<Answer, Refused>,
@@ -432,8 +434,7 @@ impl Connection {
         }
     }
 
-    /// Sends the pending responses before the connection ends, because the requests before an invalid one have taken
-    /// effect.
+    /// Sends the pending responses before the connection ends, because their requests have already taken effect.
     async fn flush(&mut self, end: End) -> End {
         while !self.pending.is_empty() {
             let answer = self.pending.next().await;

@@ -1,11 +1,11 @@
-//! The listener for other nodes. No request is read before the handshake, and `admission` limits the
-//! connections that have proven no cluster secret.
+//! The listener for other nodes. No request is read before the handshake, and `admission` restricts the connections
+//! that have not authenticated with the cluster secret.
 //!
-//! Entries and snapshots of the metadata log are served in order. Its heartbeats and votes, and control and
-//! transaction requests, are served concurrently, at most [`IN_FLIGHT`] per connection, so that one that
-//! waits for the disk delays no other; they are cancelled when the connection ends.
-//! Replica fetches have their own loop (`follower_session`).
-//! Absent: a memory budget; a caller knows the cluster secret or is on this machine.
+//! Entries and snapshots of the metadata log are served in order. Raft heartbeats and votes, control requests and
+//! transaction requests are served concurrently, at most [`IN_FLIGHT`] per connection, so that a request that waits for
+//! the disk delays no other. They are cancelled when the connection ends. Replica fetches have their own loop
+//! (`follower_session`). Absent: a memory budget, because a caller either knows the cluster secret or is on this
+//! machine.
 
 mod admission;
 
@@ -62,7 +62,7 @@ pub(crate) struct PeerContext {
     pub(crate) member: Member,
     pub(crate) cluster_id: watch::Receiver<Option<ClusterId>>,
     pub(crate) secret: Secret,
-    /// `None` accepts only plaintext.
+    /// If this is `None`, only plaintext is accepted.
     pub(crate) tls: Option<Arc<TlsContext>>,
     pub(crate) requires_tls: bool,
     pub(crate) rng: Rng,
@@ -93,21 +93,22 @@ impl PeerContext {
     ) -> io::Result<Request> {
         let read = accepted.framing.read_request(reader).await;
         let node = accepted.peer.member.node_id;
-        // Any process can claim an id where there is no secret, so only those of brokers are kept.
+        // Without a secret, any process can claim a node id, so corrupt messages are counted only for known brokers.
         if read.is_ok() || self.peers.address(node).is_none() {
             return read;
         }
         self.peers.corrupt_messages().check(node, read)
     }
 
-    /// The response to a request that its caller may not make; `None` if it is to be served.
+    /// Returns the response to a request that the caller may not make, or `None` if the request is allowed.
     fn refuse(&self, accepted: &Accepted, request: &Request) -> Option<Result<Bytes, String>> {
         if accepted.has_secret {
             return None;
         }
         let (key, mut caller) = (PeerApiKey::from_code(request.key), *accepted);
         let mut standing = Standing::of(self, &caller);
-        // A member of an older version forwards the join request of any node.
+        // A member of an older version forwards the join request of any node, so the joining node is checked instead of
+        // the caller.
         if standing == Standing::Admitted && key == Some(PeerApiKey::Join) {
             caller.peer.member = Join::decode(&request.body).ok()?.member;
             standing = Standing::of(self, &caller);
@@ -219,17 +220,17 @@ async fn serve(
     });
     let ended = tokio::select! {
         ended = repoll(exchange) => ended,
-        // The node has opened newer connections on this channel, so it is not gone.
+        // The node has opened newer connections on this channel, so it is still running.
         _ = replaced => return Ok(()),
         () = lost_voters::until_lost(&context.raft, peer.member) => return Ok(()),
     };
-    // The end of a probe's connection, of one that was not admitted, or of one that this node closes for a corrupt
-    // message does not show that the node is gone.
+    // The end of a connection is no sign that the node is down if the connection was a probe's, was not admitted, or
+    // was closed by this node because of a corrupt message.
     if !shows_presence() || ended.as_ref().is_err_and(frame::is_corrupt) {
         return ended.map_err(HandshakeError::from);
     }
     context.peers.note_ended(peer.member.node_id);
-    // Raft's heartbeats use this channel, so the Raft leader may be gone. Broker heartbeats use `Control`.
+    // Raft's heartbeats use this channel, so the Raft leader may be down. Broker heartbeats use `Control`.
     if channel == Channel::Heartbeat {
         let raft = context.raft.clone();
         chronik_io::task::spawn(async move { raft.leader_lost(peer.member).await });
@@ -405,13 +406,13 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
             answered.map_err(|error| error.to_string())
         }
         Some(PeerApiKey::Form) => {
-            // In its own task, so that a closed connection cannot cancel the formation halfway.
+            // This runs in its own task, so that a closed connection cannot cancel the formation halfway.
             let (formation, body) = (context.formation.clone(), request.body.clone());
             let accepted =
                 chronik_io::task::spawn(async move { formation.answer_form(&body).await });
             accepted.await.map_err(|error| error.to_string())?
         }
-        // Two clusters may have the same secret, and an address may have changed hands.
+        // Two clusters may have the same secret, and an address may now belong to a node of the other cluster.
         Some(_) if is_other => Err("this node belongs to a different cluster".to_owned()),
         Some(PeerApiKey::Submit) => {
             let answered = controller_client::answer(&context.controller, body).await;

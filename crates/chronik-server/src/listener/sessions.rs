@@ -30,28 +30,28 @@ use crate::broker::node_reports::level_max;
 use crate::peer::{Channel, PeerApiKey};
 
 const HOLDERS_MAX: usize = 3;
-/// How long a login or a logout waits for a holder.
+/// How long a login or a logout waits for a holder's response.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longer, because a holder may wait for metadata.
+/// How long a resume waits for a holder's response. It is longer because the holder may have to wait for metadata.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request waits for the refresh of a single sign-on, which may be tried twice.
 const REFRESH_WAIT_MAX: Duration = Duration::from_secs(13);
 const REFRESH_POLL: Duration = Duration::from_millis(100);
-/// Without a controller for this long, a node no longer expects it to fence a holder that is down.
+/// After this long without contact with a controller, a node no longer expects a holder that is down to be fenced.
 const CONTROLLER_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Why the holders of a session do not agree to a request.
+/// Why the holders of a session do not accept a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Refusal {
-    /// Too many of them have refused, or are down.
+    /// Too many holders have refused or are down.
     Final,
-    /// It depends on holders that did not respond and may still be running.
+    /// The outcome depends on holders that did not respond and may still be running.
     Unconfirmed,
-    /// It depends on holders that wait for the identity provider.
+    /// The outcome depends on holders that are waiting for the identity provider.
     Overdue,
 }
 
-/// Begins a session. Its holders are this node and those of the next two that confirm it.
+/// Begins a session. Its holders are this node and up to two of the next nodes, if they confirm it.
 pub(super) async fn begin(node: &Arc<Broker>, mut session: Session) -> Token {
     let (own, mut others) = (node.config.node_id, candidates(node));
     loop {
@@ -66,14 +66,14 @@ pub(super) async fn begin(node: &Arc<Broker>, mut session: Session) -> Token {
             (node.security.sessions).insert(key, session, node.env.clock.now());
             return token;
         }
-        // A node that responds late would record the session after its logout, so no token may name it.
+        // A node that responds late could record the session after the logout, so it is left out of the next token.
         let mut responses = responses.iter();
         others.retain(|_| responses.next().is_some_and(is_confirmed));
         join_all(others.iter().map(|id| call(node, *id, key, Request::End))).await;
     }
 }
 
-/// The login of a session.
+/// Validates a session with its holders, and returns the login that it grants.
 pub(super) async fn resume(
     node: &Arc<Broker>,
     token: &Token,
@@ -119,7 +119,7 @@ const fn majority(holders: usize) -> usize {
     holders / 2 + 1
 }
 
-/// Without this many holders, the others are no majority.
+/// The number of holders that must remove a session so that the rest are not a majority.
 const fn enough_to_end(holders: usize) -> usize {
     holders + 1 - majority(holders)
 }
@@ -152,8 +152,8 @@ async fn serve(node: &Arc<Broker>, key: Digest, request: Request) -> Response {
     }
 }
 
-/// A holder's decision. `applied` is the metadata of the node that the user has reached: a password that
-/// was changed through that node must not work a moment later.
+/// Validates a session on one holder. `applied` is the metadata index of the node that received the user's request. The
+/// holder waits for that index, so that a password changed through that node stops working at once.
 async fn check(
     node: &Arc<Broker>,
     key: Digest,
@@ -163,10 +163,10 @@ async fn check(
     let sessions = &node.security.sessions;
     let session = sessions.get(&key, node.env.clock.now());
     let session = session.filter(|session| session.origin.admits(origin))?;
-    // In metadata from before the login, the user may not exist yet.
+    // The holder also waits for the metadata of the login, because the user may not exist in older metadata.
     let (mut images, needed) = (node.image.clone(), applied.max(session.applied));
     let is_current = async { (images.wait_for(|image| image.applied() >= needed).await).is_ok() };
-    // The caller gives up first, so it does not take this wait for a refusal.
+    // This timeout is longer than the caller's, so that the caller does not mistake the wait for a refusal.
     if timeout(2 * RESUME_TIMEOUT, is_current).await != Ok(true) {
         return None;
     }
@@ -210,7 +210,8 @@ async fn gather(
     Err(Refusal::Final)
 }
 
-/// After the loss of the quorum this is false, so that users can log in again on the nodes that are left.
+/// Whether a holder that did not respond may still be running. It is false after the quorum is lost, so that users can
+/// log in again on the remaining nodes.
 fn may_be_running(node: &Broker, holder: NodeId) -> bool {
     let contact_ago = node.image_age().contact_ago;
     contact_ago.is_some_and(|ago| ago < CONTROLLER_SILENCE_MAX)
@@ -218,8 +219,8 @@ fn may_be_running(node: &Broker, holder: NodeId) -> bool {
             .is_some_and(|other| other.is_active() && has_sessions(other))
 }
 
-/// `None` if the node does not respond in time. A request to another node is sent before the future is
-/// polled, so it also arrives if the caller has enough responses without it.
+/// Sends a request to a holder, and returns `None` if it does not respond in time. A request to another node is sent
+/// before the future is polled, so it arrives even if the caller no longer needs the response.
 fn call(
     node: &Arc<Broker>,
     to: NodeId,
@@ -243,7 +244,8 @@ fn call(
     Box::pin(async move { Response::decode(&timeout(limit, sent?).await.ok()?.ok()?).ok() })
 }
 
-/// The active nodes that follow this one by id, so that each node holds the sessions of few others.
+/// The other holders of a new session: the active nodes that follow this node in id order, so that each node holds the
+/// sessions of only a few others.
 fn candidates(node: &Broker) -> Vec<NodeId> {
     let (image, own) = (node.image(), node.config.node_id);
     let others = image.brokers().filter(|broker| broker.node != own);

@@ -99,15 +99,15 @@ impl BrokerSessions {
         self.lock().note_activity(self.silence_max, now);
     }
 
-    /// Notes how long ago a majority of the voters last responded. A controller that is cut off
-    /// itself learns nothing from the silence of brokers.
+    /// Records how long ago a majority of the voters last responded. If the controller itself is cut off, missing
+    /// heartbeats mean nothing, so all timeouts restart.
     pub(crate) fn note_quorum_contact(&self, ago: Duration) {
         if ago > self.timing.timeout * 2 / 3 {
             self.lock().restart();
         }
     }
 
-    /// A worker thread has received a broker's heartbeat.
+    /// Renews a session for a heartbeat that a worker thread has received.
     pub(crate) fn heard(&self, node: NodeId, broker_epoch: BrokerEpoch, now: Instant) {
         self.note_running(now);
         self.renew(node, broker_epoch, now);
@@ -129,8 +129,8 @@ impl BrokerSessions {
         }
     }
 
-    /// This node has become the controller, and suspects all brokers. The previous controller, `before`, keeps at least
-    /// two fifths of a session to find the new one.
+    /// Called when this node becomes the controller. All brokers become suspects. The previous controller, `before`,
+    /// keeps at least two fifths of a session to find the new controller.
     pub(crate) fn begin(
         &self,
         image: &MetadataImage,
@@ -148,7 +148,8 @@ impl BrokerSessions {
                 .filter(|s| s.broker_epoch == broker.broker_epoch);
             let heard = known.map_or(heard, |known| known.heard.max(heard));
             let timeout = self.timeout_of(broker);
-            // After a longer silence this node was probably paused itself.
+            // After a longer silence, this node was probably paused itself, so the previous controller gets a full
+            // session.
             if now.since(heard) < timeout {
                 let session = Session {
                     broker_epoch: broker.broker_epoch,
@@ -165,13 +166,13 @@ impl BrokerSessions {
         self.suspected.notify_one();
     }
 
-    /// A broker may be gone: its connection ended.
+    /// Marks a broker as possibly down, because its connection has ended.
     pub(crate) fn suspect(&self, node: NodeId) {
         self.lock().suspects.insert(node);
         self.suspected.notify_one();
     }
 
-    /// Waits for brokers that may be gone.
+    /// Waits until some brokers are suspected to be down, and returns them.
     pub(crate) async fn suspects(&self) -> BTreeSet<NodeId> {
         loop {
             let suspects = std::mem::take(&mut self.lock().suspects);
@@ -227,7 +228,7 @@ impl BrokerSessions {
         (expired, next)
     }
 
-    /// Whether a broker's process is not known to have ended, and has sent no heartbeat for half a session.
+    /// Whether a broker has sent no heartbeat for half a session, although its process is not known to have ended.
     pub(crate) fn is_unheard(&self, node: NodeId, now: Instant) -> bool {
         let table = self.lock();
         table.sessions.get(&node).is_some_and(|session| {
@@ -252,7 +253,8 @@ impl BrokerSessions {
             .unwrap_or(self.timing.timeout)
     }
 
-    /// Whether this controller has had a heartbeat of a broker's registered process, within half a session.
+    /// Whether this controller has received a heartbeat from a broker's registered process within the last half
+    /// session.
     pub(crate) fn is_confirmed(&self, broker: &BrokerRegistration, now: Instant) -> bool {
         self.lock()
             .sessions
@@ -277,7 +279,7 @@ mod tests {
 
     const ONE: NodeId = NodeId::new(1);
     const TWO: NodeId = NodeId::new(2);
-    /// Of both brokers in [`two_brokers`].
+    /// The broker epoch of both brokers in [`two_brokers`].
     const BROKER_EPOCH: BrokerEpoch = BrokerEpoch::new(2);
 
     fn at(seconds: u64) -> Instant {
@@ -325,7 +327,8 @@ mod tests {
             [(ONE, BROKER_EPOCH)],
             "the other has a whole session"
         );
-        // A slow election leaves two fifths of a session, and a pause of this node all of it.
+        // After a slow election the previous controller has two fifths of a session left, and after a pause of this
+        // node it has a full session.
         sessions.begin(&image, Some((ONE, at(30))), at(38));
         let ends = at(38) + Duration::from_millis(3600);
         assert_eq!(sessions.expired(&image, at(38)), (vec![], Some(ends)));
@@ -359,7 +362,7 @@ mod tests {
         (2..=10).for_each(|second| sessions.note_running(at(second)));
         sessions.note_quorum_contact(Duration::from_secs(9));
         assert_eq!(sessions.expired(&image, at(10)).0, [(TWO, BROKER_EPOCH)]);
-        // The heartbeat thread of the controller's own broker runs on.
+        // The heartbeat thread of the controller's own broker keeps running.
         (11..=30).for_each(|second| sessions.renew(TWO, BROKER_EPOCH, at(second)));
         assert_eq!(sessions.expired(&image, at(30)).0, []);
     }
@@ -391,7 +394,7 @@ mod tests {
             for tenths in 0..20 {
                 let sessions = BrokerSessions::new(SessionTiming::fixed(timeout, heartbeats));
                 sessions.heard(TWO, BROKER_EPOCH, heard);
-                // The other was about to report again.
+                // The pause begins just before the next heartbeat of broker 2 is due.
                 let paused = heard + heartbeats;
                 sessions.heard(ONE, BROKER_EPOCH, paused);
                 let (expired, _) = sessions.expired(&image, paused + timeout * tenths / 10);
@@ -411,7 +414,7 @@ mod tests {
     fn a_look_that_comes_late_is_no_pause() {
         let (sessions, image) = (sessions(), two_brokers());
         sessions.expired(&image, at(1));
-        // A decision takes its time.
+        // A slow decision delays the next check, while heartbeats keep arriving.
         for second in [3, 5, 7, 9, 11, 13] {
             sessions.heard(ONE, BROKER_EPOCH, at(second));
         }

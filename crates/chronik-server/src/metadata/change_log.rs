@@ -1,28 +1,27 @@
-//! What the log tells of changes that somebody asked for: topics, partitions, replicas, configurations.
+//! Writes the metadata changes that clients request to the node's log: topics, partitions, replicas and configurations.
 //!
-//! The active controller tells them once, when they are applied. Of a large request the first
-//! changes have lines of their own, and the others are counted. Of configurations only names are
-//! told: a value may be a secret. If leadership is lost while a change is on its way, it may stand
-//! without a line.
-//! A line before them names the client, where the audit log of the receiving node does.
+//! The active controller logs a change once, when it is applied. For a large request, the first changes get their own
+//! lines and the rest are counted. For configurations only the names are logged, because a value may be a secret. If
+//! the controller loses its leadership while a change is in flight, the change may take effect without being logged. A
+//! preceding line names the client, if the receiving node's audit log does so too.
 
 use chronik_controller::{
     ConfigAlteration, ControllerRequest, ControllerResponse, ItemResult, PartitionResults,
     Requester, applied_files,
 };
 
-/// Changes of one request that have lines of their own.
+/// The most changes of one request that get their own log lines.
 const LINES_MAX: usize = 10;
-/// A list of names in a line ends with the name that reaches this length, in bytes.
+/// A list of names in a log line is truncated after the name that reaches this length, in bytes.
 const NAMES_BYTES: usize = 1_000;
 
-/// What a request has changed.
+/// The changes that one request has made.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Changes {
     /// The name of the request.
     request: &'static str,
     first: Vec<Change>,
-    /// How many there are besides.
+    /// The number of changes beyond those in `first`.
     more: usize,
 }
 
@@ -38,7 +37,7 @@ enum Change {
     },
     PartitionsAdded {
         topic: String,
-        /// How many it has now.
+        /// The topic's new partition count.
         partitions: i32,
     },
     ReplicasChanging {
@@ -57,13 +56,14 @@ enum Change {
     ConfigChanged {
         resource: String,
         keys: String,
-        /// Whether everything else of the resource is back at its default.
+        /// Whether all other settings of the resource were reset to their defaults.
         replaced: bool,
     },
 }
 
 impl Changes {
-    /// Of a request that led to records. Other requests than these have nothing to tell here.
+    /// Collects the changes of a request that produced records. Other request types than those matched here yield no
+    /// changes.
     pub(crate) fn of(request: &ControllerRequest, response: &ControllerResponse) -> Self {
         let (first, more) = match (request, response) {
             (ControllerRequest::CreateTopics(_), ControllerResponse::CreateTopics(results)) => {
@@ -142,7 +142,7 @@ impl Changes {
         }
     }
 
-    /// Writes the lines.
+    /// Logs the changes.
     pub(crate) fn log(self, requester: Option<&Requester>) {
         if let Some(requester) = requester {
             tracing::info!(
@@ -238,7 +238,7 @@ impl Change {
     }
 }
 
-/// The first items that succeeded, as changes, and how many more did.
+/// Returns the changes of the first items that succeeded, and the number of further successful items.
 fn succeeded<N, T>(
     results: &[(N, ItemResult<T>)],
     change: impl Fn(&N, &T) -> Change,
@@ -251,7 +251,7 @@ fn succeeded<N, T>(
     (first, all.count())
 }
 
-/// A request may name thousands of partitions, and has one line.
+/// Summarizes a reassignment request as one change, because it may name thousands of partitions.
 fn replicas_changing(topics: &PartitionResults) -> Change {
     let mut partitions = 0;
     let changing = topics.iter().filter(|(_, results)| {
@@ -271,7 +271,7 @@ fn keys(altered: &ConfigAlteration) -> String {
     names(&keys)
 }
 
-/// As many names as a line has room for, and how many more there are.
+/// Joins as many names as fit in a log line, and appends the number of the remaining names.
 pub(crate) fn names(all: &[&str]) -> String {
     let mut bytes = 0;
     let fitting = all.iter().take_while(|name| {

@@ -1,13 +1,13 @@
-//! Compares this node's wall clock with those of the voters, so that a wrong clock deletes nothing.
+//! Compares this node's wall clock with the voters' clocks, so that a wrong clock does not cause data to be deleted.
 //!
 //! ```text
 //! request:  empty
 //! response: version u8, time i64 (milliseconds since 1970)
 //! ```
-//! The clock is trusted while it is close to the median of the voters, whatever the silent ones would say.
-//! The last reading of a voter counts while that voter is down. The request goes only to voters that have
-//! registered with support for level 6 of `chronik.version`; older ones count as agreeing.
-//! Absent: what is suspended, which is everything that reads [`Clock::trusted_wall`].
+//! The clock is trusted while it is close to the voters' median, for any time that the unresponsive voters might have.
+//! The last reading of a voter still counts while that voter is down. The request goes only to voters that have
+//! registered with support for level 6 of `chronik.version`. Older voters count as agreeing.
+//! Absent: the suspension itself, which affects everything that reads [`Clock::trusted_wall`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,15 +26,15 @@ const VERSION: u8 = 0;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The interval while too few voters have responded to trust the clock.
 const RETRY: Duration = Duration::from_millis(250);
-/// Also the most by which a reading can be wrong.
+/// The time limit of a response, which is also the largest possible error of a reading.
 const RESPONSE_MAX: Duration = Duration::from_secs(1);
 
-/// What is known of one voter's clock.
+/// The latest reading of one voter's clock.
 #[derive(Clone, Copy, Debug)]
 enum Reading {
-    /// It is this node's own, or the voter cannot report it.
+    /// The voter is this node, or is too old to report its clock.
     Agrees,
-    /// Its offset from this node's monotonic clock, in milliseconds.
+    /// The offset of the voter's clock from this node's monotonic clock, in milliseconds.
     Offset(i64),
 }
 
@@ -52,7 +52,7 @@ fn decode(bytes: &[u8]) -> Option<Timestamp> {
     r.i64().ok().map(Timestamp::from_millis)
 }
 
-/// Keeps the clock's reference up to date, for ever.
+/// Keeps the clock's reference up to date. Never returns.
 pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
     let me = raft.member().node_id;
     let (mut readings, mut was_skewed) = (BTreeMap::from([(me, Reading::Agrees)]), false);
@@ -109,7 +109,8 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
     }
 }
 
-/// The bounds within which a majority of `voters` is no earlier, and a majority no later.
+/// The bounds of the voters' median: a majority of `voters` is at or below `min_ms`, and a majority is at or above
+/// `max_ms`.
 fn reference(voters: usize, readings: &[Reading]) -> WallReference {
     let offsets = readings.iter().filter_map(|reading| match reading {
         Reading::Offset(offset) => Some(*offset),
@@ -152,7 +153,7 @@ mod tests {
 
     const HOUR_MS: i64 = 3_600_000;
 
-    /// A clock whose peers are ahead of it by so many hours; `None` stands for its own vote.
+    /// A clock whose peers are ahead of it by the given hours. `None` stands for this node's own reading.
     fn clock(voters: usize, hours: &[Option<i64>]) -> Clock {
         let clock = Clock::simulated(Timestamp::from_millis(0));
         let reading =

@@ -1,11 +1,11 @@
-//! The one way to change metadata: `submit(request).await`, on any node.
+//! The only way to change metadata: `submit(request).await`, on any node.
 //!
 //! The response arrives once the controller has applied the entry. It has the entry's index, so that the caller can
 //! wait for its own image. Other nodes forward the request to the controller. A request is retried only if it was
 //! certainly not applied.
 //!
 //! ```text
-//! answer of another node: 0, index u64, response | 1, leader (option i32) | 2 too large | 3 stopping
+//! response of another node: 0, index u64, response | 1, leader (option i32) | 2 too large | 3 stopping
 //! ```
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::metadata::controller_error::ControllerError;
 use crate::metadata::controller_runtime::{ControllerQueue, submit};
 use crate::peer::{Channel, PeerApiKey, Peers};
 
-/// How often a request is redirected to a new controller.
+/// The most times that a request is redirected to a new controller.
 const HOPS_MAX: usize = 3;
 
 /// The response to a heartbeat or a request to rejoin, if a newer process has registered with the sender's node id.
@@ -52,7 +52,7 @@ impl ControllerClient {
         Ok((index, R::response(response)))
     }
 
-    /// As [`Self::submit`], on a client's behalf. A requester needs level 3 of `chronik.version`.
+    /// Like [`Self::submit`], on a client's behalf. Passing a requester needs level 3 of `chronik.version`.
     pub(crate) async fn submit_for(
         &self,
         requester: Option<Requester>,

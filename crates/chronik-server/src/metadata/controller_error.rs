@@ -1,4 +1,4 @@
-//! Why a request to the controller has no answer.
+//! Why a request to the controller has no response.
 
 use std::fmt;
 
@@ -7,17 +7,17 @@ use chronik_types::{ErrorCode, NodeId};
 /// Why a change was not decided, or its outcome is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ControllerError {
-    /// The node asked is not the active controller. With a leader it never was, and nothing was
-    /// decided; without one the outcome is unknown. Retriable.
+    /// The node is not the active controller. If `leader` is set, nothing was decided. If it is `None`, the outcome is
+    /// unknown. Retriable.
     NotController { leader: Option<NodeId> },
-    /// The request would make more records than an entry holds.
+    /// The request would produce more records than fit in one log entry.
     TooLarge,
     /// The node is stopping.
     Stopping,
 }
 
 impl ControllerError {
-    /// Kafka's code of it.
+    /// The Kafka error code for this error.
     pub(crate) fn code(self) -> ErrorCode {
         match self {
             Self::NotController { .. } | Self::Stopping => ErrorCode::NotController,

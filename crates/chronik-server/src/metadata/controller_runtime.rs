@@ -1,4 +1,4 @@
-//! The controller's task: on the leader of the metadata log, one decision batch at a time.
+//! The controller's task. It runs on the leader of the metadata log, and decides one batch of requests at a time.
 //!
 //! ```text
 //! leadership in a term ─► barrier applied ─► [ take all queued ─► decide on scratch ─► propose
@@ -11,10 +11,10 @@
 //! records also waits for the batch or a read barrier, because it may depend on an uncommitted record. Requests that
 //! have not reached the log are decided again after the next barrier, or sent to the next leader.
 //!
-//! The task also fences brokers whose session has expired. That is an ordinary decision, on the same image that the
-//! sessions were checked against. If most voters respond to Raft but send no heartbeats, the controller hands over its
-//! role instead. The controller opens Raft's connections, and the brokers open those for heartbeats, so the
-//! controller's own listener is the likely fault.
+//! The task also fences brokers whose session has expired. Fencing is an ordinary decision, made on the same image that
+//! the sessions were checked against. If most voters respond to Raft but their heartbeats do not arrive, the controller
+//! hands over its role instead. In that case its own listener is the likely fault, because the controller opens the
+//! Raft connections, whereas the brokers open the heartbeat connections.
 //!
 //! Absent: the decisions (`chronik-controller`), and waiting for this node's own image.
 
@@ -38,7 +38,7 @@ use crate::metadata::change_log::Changes;
 use crate::metadata::controller_error::ControllerError;
 use crate::metadata::successor::Successors;
 
-/// Requests that may wait for the controller's task.
+/// The most requests that may be queued for the controller's task.
 const QUEUE: usize = 1024;
 
 /// The backoff after a refused barrier.
@@ -46,8 +46,8 @@ const BARRIER_RETRY: Duration = Duration::from_millis(20);
 
 /// How long a handover may take.
 const HANDOVER_MAX: Duration = Duration::from_secs(3);
-/// For this long after a handover, this node fences silent brokers instead of handing over again. With long sessions it
-/// is the time in which every voter can have had the role.
+/// For this long after a handover, this node fences silent brokers instead of handing over again. With long sessions
+/// the interval is extended, so that every voter can have had the controller's role.
 const HANDOVER_INTERVAL_MIN: Duration = Duration::from_secs(20);
 
 /// How often the sessions are checked while it is unknown whether other brokers have died too.
@@ -63,7 +63,8 @@ pub(crate) struct Submission {
 /// The queue of the controller's task.
 pub(crate) type ControllerQueue = mpsc::Sender<Submission>;
 
-/// Submits to this node's task and waits for its answer, with the index of the entry that carries it.
+/// Submits a request to this node's controller task. Returns the response, with the index of the entry that contains
+/// the change.
 pub(crate) async fn submit(
     queue: &ControllerQueue,
     request: ControllerRequest,
@@ -81,7 +82,7 @@ pub(crate) async fn submit(
     answer.await.map_err(|_| ControllerError::Stopping)?
 }
 
-/// Starts the task; it runs for ever and decides while this node leads.
+/// Starts the controller task, which never ends. It decides requests while this node is the Raft leader.
 pub(crate) fn start(
     env: &Env,
     raft: &RaftNode,
@@ -132,12 +133,12 @@ impl Random for Entropy {
     }
 }
 
-/// The newest AlterPartition of each broker.
+/// The newest AlterPartition attempt of each broker.
 #[derive(Default)]
 struct Attempts(BTreeMap<NodeId, (BrokerEpoch, u64)>);
 
 impl Attempts {
-    /// Whether a later proposal of the same leader has been decided already.
+    /// Whether a later AlterPartition request of the same broker has already been decided.
     fn is_overtaken(&mut self, request: &ControllerRequest) -> bool {
         let ControllerRequest::AlterPartition(request) = request else {
             return false;
@@ -156,7 +157,7 @@ struct TermEnded;
 impl Runtime {
     async fn run(mut self) {
         while let Some(term) = self.leadership_won().await {
-            // Whatever ends a term, the next begins with a barrier of its own.
+            // However a term ends, the next term begins with its own barrier.
             let TermEnded = self.lead(term).await;
         }
     }
@@ -241,7 +242,7 @@ impl Runtime {
             }
             waits_since = None;
             self.controller.set_departed(departed);
-            // A fencing that is not applied in this term is dropped with its receiver.
+            // If a fencing is not applied in this term, dropping its receiver cancels it.
             let fenced = self.fence(expired);
             let queued = self.queued.make_contiguous();
             queued.sort_by_key(|s| s.request.order());
@@ -289,8 +290,8 @@ impl Runtime {
         self.raft.propose(term, entry).await
     }
 
-    /// The unfenced brokers that have expired or restarted, and whether to wait because others may have died with them.
-    /// An ordinary failover does not wait.
+    /// Returns the unfenced brokers whose session has expired or that have restarted, and whether to wait because other
+    /// brokers may have died at the same time. An ordinary failover does not wait.
     fn departed(
         &self,
         image: &MetadataImage,
@@ -320,7 +321,7 @@ impl Runtime {
         (departed, may_be_more)
     }
 
-    /// The voter to hand over to, if a majority of the voters respond to Raft and their heartbeats do not arrive.
+    /// The voter to hand over to, if a majority of the voters respond to Raft but their heartbeats do not arrive.
     fn successor_if_unreachable(&self) -> Option<Member> {
         let now = self.clock.now();
         let mut voters = self.raft.metrics().members;
@@ -366,7 +367,7 @@ impl Runtime {
         TermEnded
     }
 
-    /// Queues the fencing of brokers whose session is over.
+    /// Queues the fencing of brokers whose session has expired.
     fn fence(&mut self, expired: Vec<(NodeId, BrokerEpoch)>) -> Vec<Fencing> {
         let fenced = expired.into_iter().map(|(node, broker_epoch)| {
             let (reply, answer) = oneshot::channel();
@@ -499,7 +500,7 @@ impl Runtime {
         }
     }
 
-    /// Queues requests again whose decisions have not reached the log.
+    /// Puts requests back into the queue, because their decisions have not reached the log.
     fn requeue(&mut self, decided: Vec<(Submission, ControllerResponse)>) -> TermEnded {
         for (submission, _) in decided.into_iter().rev() {
             self.queued.push_front(submission);
@@ -586,7 +587,7 @@ mod tests {
             disk: Arc::new(RealDisk::new()),
             clock: Clock::real(),
             rng: Rng::seeded(1),
-            // A test that fails takes the log away under its tasks.
+            // Fatal errors are ignored, because a failing test deletes the log while its tasks still run.
             exit: Exit::with(|_, _| {}),
             waits: chronik_io::Waits::default(),
         };
@@ -639,7 +640,7 @@ mod tests {
         drop(fenced.await.unwrap());
 
         ask(&queue, status(broker_epoch, WantedStatus::Unfenced)).await;
-        // It changes nothing, and comes after whatever the task decides by itself.
+        // This request changes nothing. It only waits until the task has made any decision of its own.
         ask(&queue, form).await;
         assert!(image.borrow().is_active(NODE));
         raft.shutdown().await;

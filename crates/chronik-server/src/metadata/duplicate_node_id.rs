@@ -1,21 +1,21 @@
-//! How long a process is refused because another one runs as its node, on another directory.
+//! Limits how long a process retries while another process with a different data directory holds its node id.
 //!
-//! The other one may have died a moment ago: then this one has its place once the session is over. If it
-//! lives, this one would have that place at its next restart, and what is in the other directory would
-//! count as lost. So it does not ask for ever, but ends, as a broker of Kafka does.
-//! Absent: a limit for whoever is refused for another reason, or finds no cluster.
+//! The other process may have just died, in which case this process gets the id once the other's session expires. If
+//! the other process is alive, this process would take the id at the other's next restart, and the data in the other
+//! directory would count as lost. So this process exits after a timeout, as a Kafka broker does. Absent: a time limit
+//! for a process that is refused for another reason, or that finds no cluster.
 
 use std::time::Duration;
 
 use chronik_io::{Env, Exit, ExitCode};
 use chronik_types::Instant;
 
-/// The refusal of a process whose node id is in use.
+/// Tracks how long this process has been refused because its node id is in use.
 pub(crate) struct Duplicate {
     env: Env,
     /// `initial.broker.registration.timeout.ms`
     max: Duration,
-    /// The first refusal of those without anything else in between.
+    /// When the current unbroken series of refusals began.
     since: Option<Instant>,
 }
 
@@ -28,8 +28,8 @@ impl Duplicate {
         }
     }
 
-    /// Takes note of another try to belong to the cluster: whether it was refused as a duplicate. Ends
-    /// this process if that is so for too long.
+    /// Records whether the latest attempt to join was refused as a duplicate. Exits the process if the refusals have
+    /// lasted too long.
     pub(crate) async fn note(&mut self, is_refused: bool) {
         let now = self.env.clock.now();
         if self.is_over(is_refused, now) {

@@ -1,22 +1,21 @@
-//! How the first voters become a cluster.
+//! Forms a new cluster from the initial voters.
 //!
 //! ```text
-//! every voter:      listens, and accepts one Form (durably, before it answers)
-//! the lowest there: Introduce to all ─(enough answer, lists agree, nobody has state)─► its own cluster
-//!                   id, durable ─► Form to all that answer ─(enough accept)─► the first entry of the
+//! every voter:      listens, and accepts one Form (durably, before it responds)
+//! lowest id online: Introduce to all ─(enough respond, lists agree, none has state)─► chooses a cluster
+//!                   id, durably ─► Form to all that respond ─(enough accept)─► the first entry of the
 //!                   metadata log
 //! ```
-//! Enough are all that are listed, or with `--form-with-majority` a majority that has waited for the
-//! others. An empty directory votes and appends only for the cluster that it accepted, and it accepts
-//! one, with two exceptions that take nothing from a cluster that can still begin:
-//! - its own choice gives way to that of a lower id, unless it has begun it;
-//! - another's choice is let go once the directory that chose it is in another cluster.
+//! "Enough" means all listed voters or, with `--form-with-majority`, a majority that has waited for the
+//! others. An empty directory votes and appends only for the cluster that it accepted. It accepts only
+//! one cluster, with two exceptions, neither of which affects a cluster that can still form:
+//! - it drops its own proposal for the proposal of a lower node id, unless it has begun its own cluster;
+//! - it drops another voter's proposal once the proposing directory belongs to a different cluster.
 //!
-//! So keeps I4: two majorities of a list share a voter, and only one of them can have accepted.
-//! A directory that holds anything of a metadata log never forms; what is empty beside one that does
-//! takes its cluster's id and asks to be made a member, as does a node that was told to join. A lone
-//! node is a list of one: the same path, and nobody to ask.
-//! Absent: who may vote afterwards (`membership`).
+//! Keeps I4: any two majorities of a voter list share a voter, which can have accepted only one of their clusters. A
+//! directory that has any part of a metadata log never forms a cluster. An empty directory that finds such a node
+//! adopts its cluster id and requests membership, as does a node that was started with `--join`. A single node takes
+//! the same path with a list of one voter. Absent: later changes of the voters (`membership`).
 
 mod messages;
 #[cfg(test)]
@@ -46,24 +45,24 @@ use messages::{Form, Introduction};
 
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
-/// How long another voter may take to answer.
+/// How long another voter may take to respond.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// How long a cluster may take to make this node a member.
 const JOIN_MAX: Duration = Duration::from_secs(10);
-/// How long a majority that may form a cluster waits for the others, which may be starting too.
+/// How long a majority that may form a cluster waits for the other voters, which may be starting too.
 const ABSENT_MAX: Duration = Duration::from_secs(3);
 
 /// Why this node is in no cluster yet.
 enum Waiting {
-    /// For these to answer.
+    /// Waiting for these nodes to respond.
     For(Vec<Voter>),
-    /// For this voter, which is the one to choose.
+    /// Waiting for this voter, which has a lower id, to form the cluster.
     ForFirst(NodeId),
-    /// For the metadata log of a cluster that takes this node in.
+    /// Waiting for the metadata log of the cluster that this node is joining.
     ForLog,
-    /// Somebody has to change something.
+    /// The attempt failed for this reason, which may need an operator's action.
     Refused(String),
-    /// For the end of another process, which runs as this node.
+    /// Waiting for another process with the same node id to end.
     Duplicate(String),
 }
 
@@ -73,46 +72,46 @@ impl Waiting {
     }
 }
 
-/// What a node's settings and its directory say of its part.
+/// The inputs of cluster formation, from a node's settings and its data directory.
 pub(crate) struct Part {
-    /// Those that form a cluster. A node that is not among them forms none.
+    /// The initial voters. A node that is not among them does not form a cluster.
     pub(crate) voters: Vec<Voter>,
-    /// Addresses of a cluster's nodes: with any, this node forms none itself.
+    /// Addresses of nodes of an existing cluster. If there are any, this node does not form a cluster itself.
     pub(crate) join: Vec<String>,
     /// Whether a majority of the voters is enough.
     pub(crate) with_majority: bool,
-    /// Where this node listens for others.
+    /// The address at which this node listens for other nodes.
     pub(crate) address: String,
     /// Whether the directory holds any partition.
     pub(crate) has_partitions: bool,
-    /// In which life this process is registered as a broker, once it is.
+    /// This process's broker epoch, once it has registered.
     pub(crate) broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
-    /// For how long another process may have this node's place.
+    /// How long this process waits while another process holds its node id.
     pub(crate) duplicate_max: Duration,
 }
 
-/// One voter's part in it. Cheap to clone.
+/// One node's part in forming or joining a cluster. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Formation {
     env: Env,
     data_dir: Arc<DataDir>,
     raft: RaftNode,
     peers: Arc<Peers>,
-    /// Sorted. Empty where this node forms no cluster, but is to join one.
+    /// The initial voters, sorted. Empty if this node joins a cluster instead of forming one.
     voters: Arc<[Voter]>,
-    /// Whom the settings name. Once there is a cluster they may name nobody.
+    /// The other nodes that the settings name. The list may be empty once the cluster exists.
     others: Arc<[Voter]>,
     /// Whether a majority of the voters is enough.
     with_majority: bool,
-    /// Where this node listens for others.
+    /// The address at which this node listens for other nodes.
     address: String,
     /// Whether the directory held partitions when this process began.
     has_partitions: bool,
-    /// In which life this process is registered as a broker, once it is.
+    /// This process's broker epoch, once it has registered.
     broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
-    /// For how long another process may have this node's place.
+    /// How long this process waits while another process holds its node id.
     duplicate_max: Duration,
-    /// Whether it writes, or has written, the first entry of a cluster that it chose.
+    /// Whether this node is writing, or has written, the first entry of the cluster that it proposed.
     has_begun: Arc<AtomicBool>,
 }
 
@@ -156,22 +155,22 @@ impl Formation {
         }
     }
 
-    /// Runs for ever: forms a cluster or joins one, and belongs to it from then on.
+    /// Forms or joins a cluster, and then maintains the membership. Never returns.
     pub(crate) async fn run(self) {
         let mut duplicate = Duplicate::new(self.env.clone(), self.duplicate_max);
         self.form(&mut duplicate).await;
         self.stay(&mut duplicate).await;
     }
 
-    /// A node that no leader speaks to asks to be taken in again: its directory may have been
-    /// replaced meanwhile, or it listens somewhere else than before. That is also how a process that
-    /// stood still learns that another one has its place: nobody tells it of later controllers.
+    /// Sends a new join request whenever this node has no contact with a leader, because its directory may have been
+    /// replaced or its address may have changed. This is also how a paused process learns that another process has
+    /// replaced it, since later controllers do not contact it.
     async fn stay(&self, duplicate: &mut Duplicate) {
         let (clock, mut told) = (&self.env.clock, String::new());
         loop {
             let then = clock.now() + LEADER_CONTACT_TIMEOUT;
             clock.sleep_until(then).await;
-            // Who wakes late was still himself.
+            // A late wake-up means that this process was paused, which explains the missing contact.
             let has_slept = clock.now() > then + PAUSE;
             let others = self.all_others();
             if has_slept || others.is_empty() || self.raft.metrics().is_led(LEADER_CONTACT_TIMEOUT)
@@ -193,8 +192,8 @@ impl Formation {
         }
     }
 
-    /// The other members, as the metadata log has them, and whom the settings name besides. The settings
-    /// are for the first start, and the log may be old: neither need name anybody who is still there.
+    /// The other members in the metadata log, plus any further nodes in the settings. Both are used because either may
+    /// be outdated: the settings are for the first start, and the log may be old.
     fn all_others(&self) -> Vec<Voter> {
         let me = self.raft.member().node_id;
         let members = self.raft.metrics().members;
@@ -209,7 +208,7 @@ impl Formation {
         members.iter().chain(named).cloned().collect()
     }
 
-    /// Asks whoever answers to be taken in; what comes of it.
+    /// Sends a join request to each reachable node that has a metadata log, and returns the outcome.
     async fn ask_again(&self, others: &[Voter]) -> Waiting {
         let (known, _) = self.introduce(others).await;
         let mut why = match known.is_empty() {
@@ -219,7 +218,7 @@ impl Formation {
         .to_owned();
         for (voter, other) in known.iter().filter(|(_, other)| other.has_state) {
             why = match self.follow(voter, other).await {
-                // The leader has said so, whom another voter may not hear.
+                // This response comes from the leader, so it is final. Another voter may be unable to reach the leader.
                 duplicate @ Waiting::Duplicate(_) => return duplicate,
                 Waiting::Refused(why) => why,
                 Waiting::For(_) | Waiting::ForFirst(_) | Waiting::ForLog => {
@@ -230,7 +229,7 @@ impl Formation {
         Waiting::Refused(why)
     }
 
-    /// Returns when this node's metadata log holds something.
+    /// Tries to form or join a cluster until this node's metadata log is not empty.
     async fn form(&self, duplicate: &mut Duplicate) {
         let (mut pause, mut told, mut gathered) = (RETRY_MIN, String::new(), None);
         while !self.has_state() {
@@ -253,7 +252,7 @@ impl Formation {
         }
     }
 
-    /// For somebody who starts his first cluster.
+    /// Explains the wait in terms that suit an operator who is starting a first cluster.
     fn explain(&self, waiting: Waiting) -> String {
         match waiting {
             Waiting::For(nodes) if self.voters.is_empty() => format!(
@@ -300,7 +299,8 @@ impl Formation {
         }
     }
 
-    /// One try. `gathered` is since when there have been as many voters as are needed.
+    /// Makes one attempt to form or join a cluster. `gathered` is the time since which enough voters have been
+    /// reachable.
     async fn attempt(&self, gathered: &mut Option<Instant>) -> Result<(), Waiting> {
         let me = self.raft.member();
         let before = self.data_dir.membership().await;
@@ -335,7 +335,7 @@ impl Formation {
         if !self.are_enough(there, now.since(since)) {
             return Err(Waiting::For(missing));
         }
-        // Only greater ids are asked: their own choices give way.
+        // Form is sent only to voters with higher ids, because only those drop their own proposals for it.
         if let Some((first, _)) = known.iter().find(|(voter, _)| voter.node_id < me.node_id) {
             return Err(Waiting::ForFirst(first.node_id));
         }
@@ -366,26 +366,27 @@ impl Formation {
         }
     }
 
-    /// Whether so many voters may begin, after they have waited so long for the others.
+    /// Whether `reachable` voters may form the cluster, after they have waited this long for the others.
     fn are_enough(&self, there: usize, waited: Duration) -> bool {
         there == self.voters.len() || (there >= self.needed() && waited >= ABSENT_MAX)
     }
 
-    /// An acceptance ends where the very directory that chose is in another cluster, or none: what it
-    /// chose it will never begin. `before` is what this one had accepted when the others were asked;
-    /// about anything later their answers say nothing.
+    /// Drops the accepted proposal if the directory that proposed it now belongs to another cluster or to none, because
+    /// it will then never form that cluster. `before` is what this node had accepted when it sent its introductions.
+    /// The responses do not apply to anything that it accepted later.
     async fn let_go(&self, before: Membership, known: &[(&Voter, Introduction)]) {
         let has_left = known.iter().any(|(_, other)| {
             before.initiator == Some(other.member) && other.cluster_id != before.cluster_id
         });
         if before.cluster_id.is_some() && has_left {
             let may = |was: Membership| was == before && !self.has_state();
-            // Where it fails the next try finds the same.
+            // A failure is ignored, because the next attempt repeats this step.
             let _ = self.join(Membership::default(), may).await;
         }
     }
 
-    /// Asks all of them at once; who answered, and who did not.
+    /// Sends an introduction to all of `others` concurrently. Returns the nodes that responded, and the nodes that did
+    /// not.
     async fn introduce<'a>(
         &self,
         others: &'a [Voter],
@@ -399,7 +400,8 @@ impl Formation {
         for (voter, answer) in asked {
             let answer = tokio::time::timeout(ANSWER_MAX, answer).await;
             if answer.is_err() {
-                // It takes no decision and no disk: the connection is dead, whatever TCP believes.
+                // An introduction needs no decision and no disk access, so a timeout means that the connection is dead,
+                // even if TCP has not noticed.
                 self.peers.hang_up(voter.node_id, Channel::Control);
             }
             let heard = answer.ok().and_then(Result::ok);
@@ -417,8 +419,8 @@ impl Formation {
             .call(voter.node_id, &voter.address, Channel::Control, key, body)
     }
 
-    /// There is a cluster already: this empty directory belongs to it from now on, and asks to be
-    /// made a member. One that took part in the formation is one.
+    /// Joins an existing cluster: this empty directory adopts the cluster id and requests membership. A directory that
+    /// took part in the formation is already a member.
     async fn follow(&self, voter: &Voter, formed: &Introduction) -> Waiting {
         let Some(cluster_id) = formed.cluster_id else {
             return Waiting::ForLog;
@@ -456,11 +458,11 @@ impl Formation {
         }
     }
 
-    /// This voter's own choice comes first, and is kept over restarts.
+    /// Chooses a cluster id, and stores it before it is proposed to other voters. The choice is kept across restarts.
     async fn choose(&self) -> Result<ClusterId, Waiting> {
         let chosen = *self.data_dir.cluster_id().borrow();
         let cluster_id = chosen.unwrap_or_else(|| ClusterId::new(self.env.rng.uuid()));
-        // An id that another voter chose is not taken for a second cluster.
+        // If another voter proposed the stored id, this fails, so that the id is not used for a second cluster.
         let wanted = Membership {
             cluster_id: Some(cluster_id),
             initiator: Some(self.raft.member()),
@@ -470,7 +472,7 @@ impl Formation {
         Ok(cluster_id)
     }
 
-    /// Asks those that are there to accept. Returns once as many have as are needed.
+    /// Sends the proposal to the reachable voters. Succeeds if enough of them accept.
     async fn ask_to_form(
         &self,
         form: &Form,
@@ -481,7 +483,7 @@ impl Formation {
             .iter()
             .map(|(voter, _)| (*voter, self.call(voter, PeerApiKey::Form, body.clone())))
             .collect();
-        // This voter's own choice is an acceptance.
+        // This voter's own proposal counts as an acceptance.
         let (mut accepted, mut missed) = (1, None);
         for (voter, answer) in asked {
             match tokio::time::timeout(ANSWER_MAX, answer).await {
@@ -498,7 +500,8 @@ impl Formation {
         }
     }
 
-    /// From here on this voter's choice gives way to nobody's; what it accepted before counts.
+    /// Commits this voter to its own proposal, which no other proposal can replace from now on. Fails if the voter has
+    /// already accepted another proposal.
     async fn begin(&self, chosen: ClusterId) -> Result<(), Waiting> {
         self.has_begun.store(true, Ordering::SeqCst);
         if self.data_dir.membership().await.cluster_id == Some(chosen) {
@@ -509,9 +512,9 @@ impl Formation {
         Err(Waiting::Refused(why.to_owned()))
     }
 
-    /// Whether this directory has chosen its cluster itself, and not begun it. The first entry is durable
-    /// before anybody else hears of it, so that a crash in between leaves nothing behind; and one that
-    /// holds partitions has lost the log that says so.
+    /// Whether this directory has proposed a cluster itself but has not begun it. The first entry is durable before any
+    /// other node receives it, so an empty log after a crash means that the cluster was not begun. The exception is a
+    /// directory with partitions, which has lost its metadata log.
     fn is_only_chosen(&self, was: Membership) -> bool {
         was.initiator == Some(self.raft.member())
             && !self.has_begun.load(Ordering::SeqCst)
@@ -519,13 +522,14 @@ impl Formation {
             && !self.has_partitions
     }
 
-    /// Answers a voter that introduced itself.
+    /// Responds to another voter's introduction.
     pub(crate) fn answer_introduction(&self, body: &[u8]) -> Result<Bytes, DecodeError> {
         Introduction::decode(body)?;
         Ok(self.introduction().encode().into())
     }
 
-    /// Accepts to be part of a cluster, or says why not. Durable before it returns.
+    /// Accepts a proposed cluster, or returns the reason for refusing it. The acceptance is durable before this
+    /// returns.
     pub(crate) async fn answer_form(&self, body: &[u8]) -> Result<Bytes, String> {
         let form = Form::decode(body).map_err(|error| error.to_string())?;
         let me = self.raft.member();
@@ -536,7 +540,7 @@ impl Formation {
             cluster_id: Some(form.cluster_id),
             initiator: Some(form.initiator),
         };
-        // What this voter chose itself, and never began, gives way to the voter that is to choose.
+        // This voter's own proposal, if it was never begun, is dropped for the proposal of a voter with a lower id.
         let gives_way =
             |was: Membership| form.initiator.node_id < me.node_id && self.is_only_chosen(was);
         let may =
@@ -545,7 +549,7 @@ impl Formation {
         Ok(Bytes::new())
     }
 
-    /// Takes over what is wanted, durably, if `may` agrees to what was before.
+    /// Durably stores the `wanted` membership, if `may` allows replacing the previous membership.
     async fn join(
         &self,
         wanted: Membership,
@@ -560,7 +564,7 @@ impl Formation {
         let joined = self.data_dir.join(&self.env, wanted, may).await;
         let now = joined.map_err(|error| format!("cannot write meta.properties: {error}"))?;
         if has_left {
-            // Over there they belong to the cluster that was.
+            // The connections are closed, because the peers associate them with the previous cluster id.
             self.peers.hang_up_all();
         }
         if now != wanted {
@@ -577,8 +581,8 @@ impl Formation {
     }
 }
 
-/// Who votes at first: all that are listed. One that is not there stands among them without a
-/// directory, and the first that it comes with takes over its vote, as that of a replaced disk does.
+/// The initial voters, which are all listed voters. An absent voter gets the zero directory id. The first directory
+/// that it joins with takes over its vote, as after a disk replacement.
 fn first_voters(listed: &[Voter], there: &[Member]) -> BTreeMap<Member, Address> {
     let voter = |voter: &Voter| {
         let absent = Member {
@@ -592,7 +596,7 @@ fn first_voters(listed: &[Voter], there: &[Member]) -> BTreeMap<Member, Address>
     listed.iter().map(voter).collect_btree()
 }
 
-/// Says which settings have had their effect: they only form a cluster, and the directory knows one.
+/// Warns about settings that apply only to forming a cluster, if the directory already belongs to a cluster.
 pub(crate) fn warn_of_what_is_over(config: &NodeConfig, quorum: &QuorumState) {
     let voters = quorum.members.iter().filter(|member| member.voter);
     let voters: Vec<_> = voters
@@ -604,7 +608,7 @@ pub(crate) fn warn_of_what_is_over(config: &NodeConfig, quorum: &QuorumState) {
     if voters.is_empty() {
         return;
     }
-    // A node may have moved since; only who votes is compared.
+    // Only the node ids are compared, because a node's address may have changed since.
     let ids = |voters: &[Voter]| {
         voters
             .iter()
@@ -627,7 +631,7 @@ pub(crate) fn warn_of_what_is_over(config: &NodeConfig, quorum: &QuorumState) {
     }
 }
 
-/// As the setting has them.
+/// Formats voters as in the `chronik.voters` setting.
 pub(crate) fn list(voters: &[Voter]) -> String {
     let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
     voters.join(",")

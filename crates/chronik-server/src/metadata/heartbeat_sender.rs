@@ -1,8 +1,8 @@
 //! Sends a broker's heartbeats to the controller.
 //!
-//! It has its own thread and connections, so a heartbeat waits neither for a large request nor for a worker thread that
-//! applies metadata or blocks on the disk. Absent: the broker's health check, which the caller runs on the worker
-//! threads.
+//! The sender has its own thread and connections, so a heartbeat waits neither for a large request nor for a worker
+//! thread that applies metadata or blocks on the disk. Absent: the broker's health check, which the caller runs on the
+//! worker threads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -141,7 +141,8 @@ impl HeartbeatSender {
                 }),
                 () = self.clock.sleep_until(deadline) => {
                     self.connections.hang_up(node, channel);
-                    // Requests to that controller would wait on a dead connection too.
+                    // The ordinary connection is closed too, because requests to that controller would otherwise wait
+                    // on a dead connection.
                     self.peers.hang_up(node, channel);
                 }
             }

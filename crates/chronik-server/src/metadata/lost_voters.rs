@@ -1,8 +1,9 @@
-//! Keeps the voters that a recovery has given up out of the cluster, on both sides.
+//! Keeps voters that a quorum recovery has declared lost out of the cluster. Both the recovered nodes and the lost
+//! voter enforce this.
 //!
-//! A recovered node responds to every request of such a voter with [`LOST_VOTER`]. The voter then marks
-//! its data directory and exits. With that mark it does not start again, so the old voters cannot form a
-//! second cluster later while the recovered nodes are unreachable. Keeps I4 after a recovery.
+//! A recovered node responds to every request of a lost voter with [`LOST_VOTER`]. The voter then writes a marker file
+//! to its data directory and exits. It refuses to start with that file, so the old voters cannot form a second cluster
+//! later while the recovered nodes are unreachable. Keeps I4 after a recovery.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,17 +19,17 @@ use crate::peer::frame::{Framing, Reply};
 use crate::peer::link::LOST_VOTER;
 use crate::peer::transport::Stream;
 
-/// The mark, below the data directory.
+/// The marker file, relative to the data directory.
 const MARK: &str = "metadata/fenced";
 
-/// Whether a recovery has given up this member.
+/// Whether a recovery has declared this member lost.
 pub(crate) fn is_lost(raft: &RaftNode, member: Member) -> bool {
     let images = raft.image();
     let image = images.borrow();
     image.is_lost_voter(member.node_id, member.directory_id)
 }
 
-/// Returns once a recovery has given up this member.
+/// Returns once a recovery has declared this member lost.
 pub(crate) async fn until_lost(raft: &RaftNode, member: Member) {
     let mut images = raft.image();
     let lost = images.wait_for(|image| image.is_lost_voter(member.node_id, member.directory_id));
@@ -48,15 +49,15 @@ pub(crate) async fn refuse(mut socket: Stream, framing: Framing, member: Member)
     }
 }
 
-/// Exits if the data directory has the mark.
+/// Exits if the data directory has the marker file.
 pub(crate) async fn check_mark(env: &Env, data_dir: &Path) {
-    // Opening the metadata log reports a directory that cannot be read.
+    // An error is ignored here, because opening the metadata log reports an unreadable directory.
     if env.disk.exists(&data_dir.join(MARK)).unwrap_or(false) {
         exit(env, data_dir).await;
     }
 }
 
-/// Runs for ever: logs new recoveries, and exits if this node is a lost voter.
+/// Logs new recoveries, and exits the process if this node is a lost voter. Never returns.
 pub(crate) async fn watch(env: Env, data_dir: PathBuf, raft: RaftNode, peers: Arc<Peers>) {
     tokio::select! {
         biased;

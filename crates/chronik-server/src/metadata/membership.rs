@@ -1,13 +1,13 @@
-//! Who belongs to the metadata quorum, as the brokers' registrations say.
+//! Keeps the members of the metadata quorum in line with the brokers' registrations.
 //!
 //! ```text
 //! an empty directory ─(any node)─► leader: learner ─► image ─► registers as a broker
-//!     its node id votes under another directory? ─► the new one takes over that vote
+//!     its node id votes under another directory? ─► the new directory takes over that vote
 //! ```
-//! The leader makes one change at a time and looks again. A change that an earlier leader began is
-//! finished first: in between two majorities are needed. Keeps I4: a wiped disk is another member, so
-//! it never votes for what the old one had.
-//! `voters` adds the changes that operators ask for.
+//! The leader makes one change at a time, and then checks again. A change that an earlier leader began is
+//! finished first, because two majorities are needed until then. Keeps I4: a wiped disk is a new member,
+//! so it never votes on behalf of the old directory, whose log it lacks.
+//! `voters` adds the changes that operators request.
 
 mod voters;
 
@@ -31,27 +31,27 @@ use crate::metadata::controller_client::REPLACED;
 use crate::metadata::quorum::LEADER_CONTACT_TIMEOUT;
 use crate::peer::{Channel, PeerApiKey, Peers};
 
-/// A learner votes once it has all but so many entries; they reach it while it is made a voter.
+/// A learner becomes a voter once it lacks at most this many entries. It receives the rest during the promotion.
 const BEHIND_MAX: u64 = 100;
-/// Between two looks at a learner that catches up, and after a change that failed.
+/// The pause between checks of a learner that is catching up, and after a failed change.
 const AGAIN: Duration = Duration::from_millis(500);
-/// How long a learner that is not heard may take to register before it counts as gone: its node has
-/// another directory, or was removed.
+/// How long an unresponsive learner may stay unregistered before it counts as gone, which means that its node has
+/// another directory or was removed.
 const REGISTER_MAX: Duration = Duration::from_secs(60);
 /// A removed node stays a learner for this long, so that it learns of its removal if it is running.
 const REMOVED_MAX: Duration = Duration::from_secs(1);
-/// Longer than any change takes while there is a quorum.
+/// The time limit of a change. It is longer than any change takes while there is a quorum.
 const CHANGE_MAX: Duration = Duration::from_secs(30);
 
-/// What a node that wants to belong says.
+/// A node's request to join the metadata quorum.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Join {
     pub(crate) member: Member,
-    /// Where it listens for other nodes.
+    /// The address at which the node listens for other nodes.
     pub(crate) address: String,
-    /// The life in which its process is registered, if it is.
+    /// The node's broker epoch, if its process is registered.
     pub(crate) broker_epoch: Option<BrokerEpoch>,
-    /// Whether another node has handed it on already.
+    /// Whether another node has already forwarded the request.
     pub(crate) is_forwarded: bool,
 }
 
@@ -80,18 +80,18 @@ impl Join {
     }
 }
 
-/// What a node is answered that wants to belong.
+/// The response to a join request.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Joined {
-    /// It gets the metadata log.
+    /// The node is a member, and will receive the metadata log.
     Member,
-    /// Another process has registered as its node since.
+    /// A newer process has registered with the same node id.
     Replaced,
-    /// Another directory runs under its node's id, with these words.
+    /// A process with another directory is running with the same node id. The string is the error message.
     Duplicate(String),
 }
 
-/// Stands before the words of [`Joined::Duplicate`]. A member is answered nothing.
+/// The byte that precedes the message of [`Joined::Duplicate`]. The response for [`Joined::Member`] is empty.
 const DUPLICATE: u8 = 2;
 
 impl Joined {
@@ -112,7 +112,7 @@ impl Joined {
     }
 }
 
-/// Makes a node a member, here or where the leader is, and answers as [`Joined`] says.
+/// Handles a join request, or forwards it to the leader. Returns an encoded [`Joined`].
 pub(crate) async fn answer_join(
     raft: &RaftNode,
     peers: &Peers,
@@ -130,7 +130,8 @@ pub(crate) async fn answer_join(
         return Ok(Joined::Replaced.encode());
     }
     let Some(leader) = leader.filter(|_| leadership.is_local || !join.is_forwarded) else {
-        // Voters that have moved together have no leader until their votes reach each other.
+        // The new address is recorded even without a leader, because voters whose addresses changed together cannot
+        // elect one until they reach each other.
         if is_member && !join.broker_epoch.is_some_and(is_over) {
             peers.note_address(join.member, join.address);
         }
@@ -172,13 +173,13 @@ pub(crate) async fn answer_join(
     answered.await.map_err(|error| error.to_string())
 }
 
-/// Whether another process has registered as a broker's node since this life of it began.
+/// Whether the node has registered again with a broker epoch newer than `broker_epoch`.
 pub(crate) fn is_replaced(image: &MetadataImage, node: NodeId, broker_epoch: BrokerEpoch) -> bool {
     let registered = image.broker(node);
     registered.is_some_and(|broker| broker.broker_epoch > broker_epoch)
 }
 
-/// Why a node's id is not free for a directory: another one runs under it, as far as is known.
+/// Returns an error message if an unfenced broker with another directory holds the member's node id.
 fn is_taken(image: &MetadataImage, member: &Member) -> Option<String> {
     let running = image
         .broker(member.node_id)
@@ -194,18 +195,18 @@ fn is_taken(image: &MetadataImage, member: &Member) -> Option<String> {
 /// A change of the quorum's members.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Change {
-    /// These are to be the voters.
+    /// Makes these members the voters.
     Voters(BTreeSet<Member>),
-    /// A directory that its node does not have any more.
+    /// Removes a learner whose node no longer has that directory.
     Forget(Member),
-    /// This voter is to lead the metadata log.
+    /// Hands the leadership of the metadata log over to this voter.
     HandOver(Member),
     /// A change waits for a member to catch up or to respond.
     NotYet,
 }
 
-/// What is to be changed first; nothing if the members are who they should be. `directory` is that of
-/// a registered broker, and `is_gone` tells a directory that was replaced from one that is to register.
+/// Returns the next change to make, or `None` if the membership is correct. `directory` returns a registered broker's
+/// directory. `is_gone` distinguishes a directory that was replaced from a directory that is about to register.
 fn next_change(
     quorum: &QuorumState,
     directory: &dyn Fn(NodeId) -> Option<DirectoryId>,
@@ -234,12 +235,12 @@ fn next_change(
     forgotten.map(|m| Change::Forget(m.member))
 }
 
-/// Whether its node has registered with another directory.
+/// Whether the member's node has registered with another directory.
 fn is_other(member: &Member, directory: &dyn Fn(NodeId) -> Option<DirectoryId>) -> bool {
     directory(member.node_id).is_some_and(|current| current != member.directory_id)
 }
 
-/// Keeps the members what they should be while this node leads, for ever.
+/// Applies membership changes while this node is the leader. Never returns.
 pub(crate) async fn run(
     clock: Clock,
     mut images: watch::Receiver<Arc<MetadataImage>>,
@@ -247,7 +248,7 @@ pub(crate) async fn run(
     successors: Successors,
 ) {
     let mut leadership = raft.leadership();
-    // Learners that have not registered, and since when they are known.
+    // The learners that have not registered, and when each was first seen.
     let mut others: BTreeMap<Member, Instant> = BTreeMap::new();
     loop {
         let is_local = leadership.borrow_and_update().is_local;
@@ -305,13 +306,13 @@ pub(crate) async fn run(
             () = clock.sleep_until(now + wait), if !others.is_empty() => Ok(()),
         };
         if changed.is_err() {
-            // The node is ending.
+            // The node is shutting down.
             std::future::pending::<()>().await;
         }
     }
 }
 
-/// A member that loses its vote stays a learner if it `is_broker`.
+/// Applies a change. A member that loses its vote stays a learner if `is_broker` holds for it.
 async fn carry_out(
     raft: &RaftNode,
     change: &Change,
@@ -346,7 +347,7 @@ async fn carry_out(
             tokio::time::sleep(AGAIN).await;
             Err(error)
         }
-        // The next look tells how far it came.
+        // After a timeout, the next check finds out how far the change got.
         Err(_) => Ok(()),
     }
 }
@@ -371,7 +372,8 @@ pub(crate) mod tests {
         }
     }
 
-    /// Members as node, directory, whether it votes, and what it has of 1,000 entries.
+    /// A quorum from tuples of node id, directory id, whether the member votes, and how many of the 1,000 entries it
+    /// has.
     pub(crate) fn quorum(members: &[(i32, u8, bool, u64)]) -> QuorumState {
         let members = members
             .iter()
@@ -469,7 +471,7 @@ pub(crate) mod tests {
         let joined = quorum(&[(1, 1, true, 9), (4, 44, false, 9), (5, 5, false, 0)]);
         assert_eq!(next(&joined, false), None);
         assert_eq!(next(&joined, true), Some(Change::Forget(member(5, 5))));
-        // It may be about to register.
+        // The learner with the other directory may be about to register.
         let two = quorum(&[(1, 1, true, 9), (4, 4, false, 9), (4, 44, false, 9)]);
         assert_eq!(next(&two, false), None);
         assert_eq!(next(&two, true), Some(Change::Forget(member(4, 4))));

@@ -14,15 +14,15 @@ use super::wire::{self, CheckPartitions};
 use crate::broker::Broker;
 use crate::peer::{Channel, PeerApiKey};
 
-/// How long the second protocol repeats a check while the previous transaction is still ending, and the
-/// pause between attempts. These are Kafka's defaults.
+/// How long a check is retried under transaction version 2 while the previous transaction is still ending, and the
+/// backoff between attempts. These are Kafka's defaults.
 const CONCURRENT_RETRY_MAX: Duration = Duration::from_millis(100);
 const CONCURRENT_RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 impl Broker {
-    /// Verifies that the partitions are in the producer's transaction, or in the second protocol adds
-    /// them. Returns one code per partition. A coordinator that is down, loading or moved is always
-    /// COORDINATOR_NOT_AVAILABLE, and a fenced producer is INVALID_PRODUCER_EPOCH.
+    /// Verifies that the partitions are in the producer's transaction, or adds them under transaction version 2.
+    /// Returns one code per partition. The code is always COORDINATOR_NOT_AVAILABLE if the coordinator is down, is
+    /// loading or has moved, and INVALID_PRODUCER_EPOCH if the producer is fenced.
     pub(crate) async fn check_transaction_partitions(
         &self,
         transactional_id: &str,
@@ -67,15 +67,15 @@ impl Broker {
         Ok(wire::encode_codes(&self.check_locally(&request).await))
     }
 
-    /// Whether this node may respond to an OffsetFetch with `require_stable`. A group coordinator that was
-    /// replaced during a network partition lacks the offsets of transactions that have committed since.
-    /// The read barrier makes it learn of its successor first, or fails.
+    /// Whether this node may respond to an OffsetFetch with `require_stable`. A group coordinator that was replaced
+    /// during a network partition lacks the offsets of transactions that have committed since. The read barrier
+    /// prevents a stale response: either the node learns that it was replaced, or the barrier fails.
     pub(crate) async fn confirm_stable_offsets(self: &Arc<Self>) -> bool {
         let has_transactions = self.image().topic(TRANSACTION_STATE).is_some();
         !has_transactions || self.confirm_metadata().await
     }
 
-    /// `None` if there is no coordinator or it does not respond.
+    /// Returns `None` if there is no coordinator or it does not respond.
     async fn check_with_coordinator(&self, request: &CheckPartitions) -> Option<Vec<ErrorCode>> {
         let image = self.image();
         let shard = self
@@ -105,7 +105,8 @@ impl Broker {
     }
 }
 
-/// A producer's write must not get codes that it would apply to the node that it wrote to.
+/// Translates the coordinator's error code for a produce response, where the producer would take the original code to
+/// be about the partition leader.
 const fn for_writer(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,

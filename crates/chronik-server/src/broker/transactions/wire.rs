@@ -30,7 +30,7 @@ pub(super) struct CheckPartitions {
     pub(super) transactional_id: String,
     pub(super) producer_id: ProducerId,
     pub(super) producer_epoch: ProducerEpoch,
-    /// The first protocol verifies the partitions, and the second adds them.
+    /// Transaction version 1 verifies the partitions, and version 2 adds them.
     pub(super) version: TransactionVersion,
     pub(super) partitions: Vec<TopicPartition>,
 }

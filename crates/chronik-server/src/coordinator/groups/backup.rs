@@ -10,7 +10,7 @@ use chronik_types::{ErrorCode, PartitionId};
 use super::GroupCoordinator;
 
 impl GroupCoordinator {
-    /// The groups that have offsets of topics that are backed up, by name. Fails while the shard loads.
+    /// Returns the groups that have offsets for backed-up topics, ordered by name. Fails while the shard is loading.
     pub(crate) async fn offsets_to_back_up(
         &self,
         shard: PartitionId,

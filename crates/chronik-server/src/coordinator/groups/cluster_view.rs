@@ -1,4 +1,4 @@
-//! The metadata image as the group coordinator reads it, and which changes of it matter.
+//! The group coordinator's view of the metadata image, and the check for changes that affect groups.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub(super) struct ClusterView {
 }
 
 impl ClusterView {
-    /// Whether groups would see a difference in `image`. Most deltas change only leaders and ISRs.
+    /// Whether `image` differs from this view in a way that affects groups. Most deltas change only leaders and ISRs.
     pub(super) fn is_outdated(&self, image: &MetadataImage, delta: &MetadataDelta) -> bool {
         let count =
             |image: &MetadataImage, id| image.topic_by_id(id).map(TopicImage::partition_count);

@@ -16,35 +16,36 @@ use serde_json::{Value, json};
 
 use super::GroupCoordinator;
 
-/// Series of lag at most, and as many of groups: an operator's Prometheus pays for each.
+/// The most lag series, and the most group series, in one scrape, because each series adds load to the operator's
+/// Prometheus.
 const SERIES_MAX: usize = 10_000;
-/// Longest name of a group in a label, in bytes.
+/// The longest group name in a label, in bytes.
 const LABEL_MAX: usize = 255;
-/// What a page holds at most.
+/// The limits of one `/groups` page.
 const PAGE: PageLimits = PageLimits {
     groups: 1_000,
     offsets: 10_000,
     left_out: 0,
 };
 
-/// Topics and partitions that a page names at most as those of members.
+/// The most topics and partitions that one page lists in member assignments.
 const ASSIGNED_MAX: usize = 10_000;
-/// The protocol type whose assignments Kafka defines.
+/// The protocol type whose assignment format Kafka defines.
 const CONSUMER: &str = "consumer";
 
-/// Of which groups offsets are told.
+/// Selects the groups whose offsets are reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum OffsetsOf {
     GroupsWithMembers,
     GroupsWithout,
 }
 
-/// How much a page about groups may still hold.
+/// The remaining capacity of a `/groups` page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct PageLimits {
     groups: usize,
     offsets: usize,
-    /// Groups that found no room.
+    /// The number of groups that did not fit on the page.
     left_out: usize,
 }
 
@@ -56,7 +57,7 @@ struct GroupSize {
     members: usize,
 }
 
-/// What a group has committed.
+/// A group's committed offset for one partition.
 #[derive(Debug)]
 struct GroupOffset {
     group: Str,
@@ -70,7 +71,7 @@ impl GroupCoordinator {
     pub(crate) async fn add_metrics(&self, scrape: &mut Scrape, image: &MetadataImage) {
         let (mut facts, mut sizes) = (Facts::default(), Vec::new());
         for shard in self.shards() {
-            // A shard that is loading or leaving has no numbers now.
+            // A shard that is loading or unloading is skipped.
             let look = |shard: &GroupShard| (shard.facts(), group_sizes(shard, SERIES_MAX));
             if let Ok((of_shard, sizes_of_shard)) = self.runtime.look(shard, look).await {
                 add(&mut facts, &of_shard);
@@ -149,12 +150,13 @@ impl GroupCoordinator {
         let mut told = BTreeSet::new();
         for of in [OffsetsOf::GroupsWithMembers, OffsetsOf::GroupsWithout] {
             for shard in self.shards() {
-                // One more than there is room for, to know of it.
+                // One offset more than the limit is read, to detect that some are left out.
                 let look = move |shard: &GroupShard| offsets(shard, of, left + 1);
                 let offsets = self.runtime.look(shard, look).await;
                 for committed in offsets.unwrap_or_default() {
                     let (topic, partition) = (&committed.topic, committed.partition);
-                    // Offsets of a deleted topic go with it; and a last member may have left meanwhile.
+                    // Skips groups that the first pass has reported, because their last member may have left since.
+                    // Also skips offsets of a deleted topic, which are removed with the topic.
                     let is_told = of == OffsetsOf::GroupsWithout && told.contains(&committed.group);
                     let known = image.topic(topic);
                     let is_there = known.is_some_and(|topic| topic.partition(partition).is_some());
@@ -225,7 +227,8 @@ impl GroupCoordinator {
         })
     }
 
-    /// `limit` is how many topics and partitions may still be told as those of members.
+    /// Builds the JSON of one group. `limit` is how many more topics and partitions the page may list in member
+    /// assignments.
     fn of_group(
         &self,
         image: &MetadataImage,
@@ -233,7 +236,7 @@ impl GroupCoordinator {
         with_events: bool,
         limit: &mut usize,
     ) -> Value {
-        // Until then its members have what an earlier generation gave them, or nothing.
+        // Until a classic group is stable, its members have the assignment of an earlier generation, or none.
         let is_assigned = view.group_type != "classic"
             || view.state == GroupState::Stable && view.protocol_type.as_deref() == Some(CONSUMER);
         let members = view.members.iter().map(|member| {
@@ -285,8 +288,8 @@ impl GroupCoordinator {
         page
     }
 
-    /// Where a partition starts and ends, as this node's replica knows it,
-    /// whoever leads. One that is not in sync may lack most of the log, and the lag would seem to be gone.
+    /// The start and end offsets of a partition according to this node's replica, leader or follower. Returns `None` if
+    /// the replica is not in the ISR, because it may lack most of the log, which would hide the lag.
     fn reach(&self, image: &MetadataImage, topic: &str, partition: PartitionId) -> Option<Reach> {
         let topic = image.topic(topic)?;
         let held = self.runtime.replicas.get(topic.id, partition).ok()?;
@@ -303,7 +306,7 @@ impl GroupCoordinator {
     }
 }
 
-/// Groups as far as there is room, and the room that is left.
+/// Returns the groups of a shard that fit within `limit`, and the remaining limit.
 fn views(shard: &GroupShard, mut limit: PageLimits) -> (Vec<GroupView>, PageLimits) {
     let mut views = Vec::new();
     for id in shard.group_ids() {
@@ -321,7 +324,7 @@ fn views(shard: &GroupShard, mut limit: PageLimits) -> (Vec<GroupView>, PageLimi
     (views, limit)
 }
 
-/// So many groups of a shard at most: those with members first.
+/// Returns the sizes of at most `max` groups of a shard, groups with members first.
 fn group_sizes(shard: &GroupShard, max: usize) -> Vec<GroupSize> {
     let sizes = shard.sizes().take(max);
     let sizes = sizes.map(|(group, state, members)| GroupSize {
@@ -332,7 +335,7 @@ fn group_sizes(shard: &GroupShard, max: usize) -> Vec<GroupSize> {
     sizes.collect()
 }
 
-/// So many committed offsets at most.
+/// Returns at most `max` committed offsets of a shard.
 fn offsets(shard: &GroupShard, of: OffsetsOf, max: usize) -> Vec<GroupOffset> {
     let offsets = shard.offsets_of(of == OffsetsOf::GroupsWithMembers);
     let offsets = offsets.map(|(group, topic, partition, committed)| GroupOffset {
@@ -344,7 +347,7 @@ fn offsets(shard: &GroupShard, of: OffsetsOf, max: usize) -> Vec<GroupOffset> {
     offsets.take(max).collect()
 }
 
-/// How far the log of a replica in sync goes.
+/// The start and end offsets of an in-sync replica's log.
 #[derive(Clone, Copy)]
 struct Reach {
     log_start: Offset,
@@ -353,22 +356,23 @@ struct Reach {
 }
 
 impl Reach {
-    /// Where the partition ends for a group. A follower has records a moment before it hears that they are
-    /// committed: who has read them from the leader meanwhile is at the end, not beyond it.
+    /// The end offset from which a group's lag is computed. A follower's high watermark trails the leader's, so a group
+    /// may have committed an offset above it. Up to the log end offset, such a group counts as at the end, not beyond
+    /// it.
     fn end(self, committed: Offset) -> Offset {
         self.high_watermark.max(committed.min(self.log_end))
     }
 
-    /// How many records are unread and still in the log; below 0, as Kafka's tools show it, if more was
-    /// committed than there is, because the topic was re-created.
+    /// The number of unread records that are still in the log. As in Kafka's tools, it is negative if the committed
+    /// offset is beyond the log end, which happens when the topic was re-created.
     fn lag(self, committed: Offset) -> i64 {
         let next = committed.max(self.log_start);
         self.end(next).get().saturating_sub(next.get())
     }
 }
 
-/// The partitions that a consumer was given, by topic. None if they cannot be read, or are more than
-/// there is room for.
+/// Returns a consumer's assigned partitions, by topic. Returns `None` if the assignment cannot be decoded or exceeds
+/// `limit`.
 fn assigned(assignment: &Bytes, limit: &mut usize) -> Option<Vec<Value>> {
     let limits = Limits {
         elements_max: *limit,
@@ -398,7 +402,7 @@ fn add(sum: &mut Facts, of_shard: &Facts) {
     sum.held_bytes += of_shard.held_bytes;
 }
 
-/// Adds a shard's groups to those that are told, as far as there is room; those with members come first.
+/// Adds a shard's groups to `reported`, up to [`SERIES_MAX`]. Groups with members come first.
 fn gather(told: &mut Vec<GroupSize>, of_shard: Vec<GroupSize>) {
     let of_shard = of_shard.into_iter();
     told.extend(of_shard.filter(|size| size.group.len() <= LABEL_MAX));
@@ -432,7 +436,7 @@ mod tests {
 
     #[test]
     fn an_assignment_is_told_if_it_can_be_read_and_there_is_room() {
-        // Version 0, one topic "t", its partitions 0 and 3, no further data.
+        // Version 0, one topic "t" with partitions 0 and 3, and no user data.
         let bytes = b"\0\0\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x03\xff\xff\xff\xff";
         let given = Bytes::from_static(bytes);
         let told = json!([{"topic": "t", "partitions": [0, 3]}]);

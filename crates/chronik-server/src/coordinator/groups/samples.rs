@@ -1,4 +1,4 @@
-//! Groups as `chronik-findings` judges them.
+//! Samples of the groups, which `chronik-findings` evaluates.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use chronik_types::PartitionId;
 
 use super::{GroupCoordinator, NAME_CHARS_MAX};
 
-/// The history of a group takes as much memory as that of so many offsets.
+/// The history of one group takes as much memory as the history of this many offsets.
 const GROUP_WEIGHT: usize = 16;
 
 impl GroupCoordinator {
-    /// The groups of a shard with members, or those without, as far as there is `room` for their offsets. Also returns
-    /// how many it has left out.
+    /// Samples a shard's groups with members, or those without, until `budget` (counted in offsets) is used up. Also
+    /// returns the number of groups that were left out.
     pub(crate) async fn samples(
         &self,
         image: &MetadataImage,
@@ -45,7 +45,7 @@ impl GroupCoordinator {
             }
             (readings, left_out)
         };
-        // A shard that is loading or leaving is judged in a later round, or by another node.
+        // A shard that is loading or unloading is evaluated in a later round, or by another node.
         let (readings, mut left_out) = self.runtime.look(shard, look).await.unwrap_or_default();
         let retention_ms =
             i64::try_from(self.runtime.settings.offsets_retention.as_millis()).unwrap_or(i64::MAX);
@@ -129,7 +129,7 @@ fn sample(image: &MetadataImage, reading: GroupReading, offsets_retention_ms: i6
         }
     }
     let topics = topics.into_iter().filter_map(|(name, partitions)| {
-        // The offsets of a copy are those of consumers that read another cluster.
+        // A topic that is being imported is skipped, because its offsets belong to consumers that read another cluster.
         let topic = image
             .topic(&name)
             .filter(|topic| !image.is_importing(&topic.name))?;

@@ -1,4 +1,4 @@
-//! Logs on a disk that fails or has lost something. What their records say does not matter here.
+//! Tests of loading a log from a disk that fails or has corrupt data. The content of the records does not matter here.
 
 use std::path::Path;
 
@@ -23,12 +23,12 @@ const OTHER: NodeId = NodeId::new(2);
 const EPOCH: LeaderEpoch = LeaderEpoch::new(0);
 const LOG: &str = "/data/t-0/00000000000000000000.log";
 
-/// A partition that this node leads, with two batches of one record, which the other one has too.
+/// A partition that this node leads. It has two batches of one record each, which the follower has too.
 struct Led {
     disk: SimDisk,
     clock: Clock,
     partition: Arc<Partition>,
-    /// Its tasks end with it.
+    /// Kept because dropping the manager ends its tasks.
     _logs: LogManager,
 }
 
@@ -74,7 +74,7 @@ impl Led {
         }
         logs.close().await.unwrap();
 
-        // Every read has to open the file.
+        // No file stays open, so that every read has to open the file.
         let options = LogManagerOptions {
             open_files_max: 0,
             ..options
@@ -111,7 +111,7 @@ impl Led {
         led
     }
 
-    /// The metadata has another state of it.
+    /// Applies a new partition state, as a metadata change would.
     fn register(&self, partition_epoch: i32, isr: &[NodeId], elr: &[NodeId]) {
         let registration = Registration {
             leader_epoch: EPOCH,
@@ -131,7 +131,7 @@ impl Led {
     }
 }
 
-/// Longer than a disk may fail to read.
+/// Sleeps for longer than a load retries device errors.
 async fn pause() {
     tokio::time::sleep(RETRY * (RETRIES + 5)).await;
 }

@@ -1,5 +1,5 @@
-//! What the node needs of a schema registry. The binary supplies it, so that the server and the
-//! simulation compile no schema parser.
+//! The interface between the node and a schema registry. The binary supplies the implementation, so that the server and
+//! the simulation compile no schema parser.
 
 use std::sync::Arc;
 
@@ -15,57 +15,61 @@ pub trait SchemaRegistry: Send + Sync {
     /// The state of an empty `_schemas`.
     fn empty_state(&self) -> Box<dyn RegistryState>;
 
-    /// What a request does and which permission it needs. Does not read the body.
+    /// Returns a request's action and the permission that it needs. Does not read the body.
     fn access(&self, request: &RegistryRequest) -> RegistryAccess;
 
-    /// Parses a schema; it may take long. The error is the reason for the producer.
+    /// Parses a schema, which may be slow. The error text is returned to the producer.
     fn parse(&self, source: &SchemaSource) -> Result<Arc<dyn PayloadSchema>, String>;
 }
 
 /// A parsed schema.
 pub trait PayloadSchema: Send + Sync {
-    /// Builds what validation needs; it may take long. Returns the memory that does not grow with the text.
+    /// Builds the data that validation needs, which may be slow. Returns the part of its memory use that does not grow
+    /// with the schema's text.
     fn compile(&self) -> usize;
 
-    /// Checks a key or value, with the value of its id's header. The error is the reason for the producer.
+    /// Validates a key or value. `header` is the value of the record header that carries the schema id. The error text
+    /// is returned to the producer.
     fn validate(&self, header: Option<&[u8]>, data: &[u8]) -> Result<(), String>;
 }
 
-/// The records of `_schemas` up to some offset.
+/// The registry's state, built from the records of `_schemas` up to some offset.
 pub trait RegistryState: Send {
-    /// Applies the next record. An unreadable one blocks writes.
+    /// Applies the next record. An unreadable record blocks writes.
     fn apply(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>);
 
     /// Blocks writes because records from `offset` on are missing: their ids could be given out again.
     fn mark_damaged(&mut self, offset: i64, reason: &str);
 
-    /// Why writes are blocked.
+    /// The reason why writes are blocked, if they are.
     fn write_block(&self) -> Option<String>;
 
-    /// Why these records of another registry should not be taken over.
+    /// The reason why this state, written by another registry, should not be taken over, if there is one.
     fn handover_block(&self) -> Option<String> {
         self.write_block()
     }
 
-    /// Records that keep the highest ids through compaction, where another registry has written none.
+    /// Returns the records that preserve the highest ids through compaction, if the previous registry has not written
+    /// them.
     fn missing_id_records(&self) -> Vec<RegistryRecord>;
 
-    /// Records that skip the ids that the topic may have held before so many losses of records, unless the log has them.
+    /// Returns the records that skip the ids that the topic may have held before it lost records `_losses` times.
+    /// Returns none if the log already has these records.
     fn skip_lost_ids(&self, _topic: chronik_types::TopicId, _losses: u32) -> Vec<RegistryRecord> {
         Vec::new()
     }
 
-    /// How much the state holds, in constant time.
+    /// Returns the size of the state, in constant time.
     fn size(&self) -> RegistrySize;
 
-    /// Checks that an id belongs to its subject; it may take long. Returns the schema if it is wanted.
+    /// Checks that an id belongs to its subject, which may be slow. Returns the schema if `usage` requests it.
     fn check_id(&self, usage: &SchemaUse) -> SchemaVerdict;
 
-    /// A copy that later records do not change, in constant time.
+    /// Returns a copy that later records do not change, in constant time.
     fn snapshot(&self) -> Box<dyn RegistryState>;
 
-    /// Decides a request; it may take long. The response is valid once the records are committed, and
-    /// every prefix of them is a valid state.
+    /// Handles a request, which may be slow. The response is valid once the returned records are committed. Every
+    /// prefix of the records gives a valid state.
     fn handle(
         &self,
         request: &RegistryRequest,
@@ -74,29 +78,30 @@ pub trait RegistryState: Send {
     ) -> (RegistryResponse, Vec<RegistryRecord>);
 }
 
-/// What a request needs of the node, apart from the state.
+/// The information that a request needs from the node, apart from the registry's state.
 pub struct RegistryEnvironment {
     /// The cluster's id.
     pub cluster_id: String,
     /// Whether the user may read the subjects of a topic.
     pub may_read: Box<dyn Fn(&str) -> bool + Send>,
-    /// Whether the user may register under the subjects of a topic that an alias leads to.
+    /// Whether the user may register schemas under a topic's subjects. It is checked for the topic that an alias leads
+    /// to.
     pub may_write: Box<dyn Fn(&str) -> bool + Send>,
     /// Whether a topic validates its payloads against the schemas of a subject.
     pub validates_payloads: Box<OfSubject>,
 }
 
-/// A question about a subject, given its context and its name.
+/// A predicate on a subject, given its context and its name.
 type OfSubject = dyn Fn(&str, &str) -> bool + Send;
 
-/// How much a registry holds, including what is soft-deleted.
+/// The size of a registry, including soft-deleted subjects and versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RegistrySize {
     /// The number of subjects.
     pub subjects: usize,
     /// The number of versions in all subjects.
     pub versions: usize,
-    /// An estimate of the memory.
+    /// An estimate of the memory use.
     pub bytes: usize,
 }
 
@@ -107,20 +112,20 @@ pub struct SchemaUse {
     pub topic: String,
     /// The context of the topic's subjects; `.` is the default one.
     pub context: String,
-    /// Where the id is.
+    /// Whether the id is in the key or the value.
     pub part: RecordPart,
-    /// The topic's strategy for that part.
+    /// The topic's subject name strategy for `part`.
     pub strategy: SubjectStrategy,
-    /// The id.
+    /// The schema id.
     pub id: SchemaId,
     /// Whether payloads are decoded, which needs the schema itself.
     pub wants_source: bool,
 }
 
-/// An accepted id, with its schema if that was wanted, or the reason for the producer.
+/// The result of an id check: the schema if it was requested, or the error text for the producer.
 pub type SchemaVerdict = Result<Option<SchemaSource>, String>;
 
-/// All that is needed to parse a schema.
+/// Everything that is needed to parse a schema.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SchemaSource {
     /// The `schemaType` of the REST API.
@@ -139,9 +144,9 @@ pub type RegistryRecord = chronik_coordinator::Record;
 pub struct RegistryRequest {
     /// The HTTP method.
     pub method: String,
-    /// Percent-encoded.
+    /// The percent-encoded path.
     pub path: String,
-    /// Percent-encoded, without the `?`.
+    /// The percent-encoded query, without the `?`.
     pub query: String,
     /// The HTTP body.
     pub body: Bytes,
@@ -152,12 +157,12 @@ pub struct RegistryRequest {
 pub struct RegistryResponse {
     /// The HTTP status.
     pub status: u16,
-    /// JSON.
+    /// The JSON body.
     pub body: Bytes,
 }
 
 impl RegistryResponse {
-    /// An error in the only form that clients parse.
+    /// Builds an error response in the only format that clients parse.
     pub(crate) fn error(status: u16, code: u32, message: &str) -> Self {
         let body = serde_json::json!({ "error_code": code, "message": message });
         Self {
@@ -167,26 +172,26 @@ impl RegistryResponse {
     }
 }
 
-/// What a request does and needs.
+/// A request's action and the permission that it needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RegistryAccess {
-    /// Its name in the audit log.
+    /// The request's name in the audit log.
     pub action: &'static str,
-    /// Whether it may append records.
+    /// Whether the request may append records.
     pub writes: bool,
-    /// The permission that it needs.
+    /// The permission that the request needs.
     pub right: RegistryRight,
 }
 
 /// The permission that a request needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RegistryRight {
-    /// None; the response holds only what the user may read.
+    /// No permission beyond logging in. The response contains only what the user may read.
     Login,
-    /// Read or Write on this topic.
+    /// The Read or Write permission on this topic.
     ReadTopic(String),
-    /// This operation on this topic.
+    /// The permission for this operation on this topic.
     Topic(String, AclOperation),
-    /// This operation on the cluster.
+    /// The permission for this operation on the cluster.
     Cluster(AclOperation),
 }

@@ -1,5 +1,5 @@
-//! The registry's state as a coordinator shard: it hands out snapshots, and appends records that were
-//! decided on the latest one.
+//! The registry's state as a coordinator shard. It hands out snapshots, and appends records only if they are based on
+//! the latest snapshot.
 //!
 //! Keeps I17: a response shows only committed records, so no client learns an id
 //! that a failover could give to another schema.
@@ -25,13 +25,13 @@ pub(super) struct RegistryShard {
     next: Offset,
     /// The offset after the last record that added no version, and so may have removed one.
     changed: Offset,
-    /// The state before the latest append, for reads while that is not committed.
+    /// The state before the latest append. It serves reads until that append is committed.
     previous: Option<Snapshot>,
-    /// Records of open transactions, which a tool that copied the topic may have used.
+    /// The records of open transactions. A tool that mirrored the topic may have written it with transactions.
     pending: BTreeMap<ProducerId, Vec<Pending>>,
-    /// Batches that a new leader appends by itself, in this order and before any other.
+    /// Batches that a new leader appends on its own, in this order and before any other batch.
     due: VecDeque<Vec<Record>>,
-    /// The first of them could not be appended; the next change tries again.
+    /// Whether the append of the first batch in `due` has failed. The next write request retries it.
     has_due_failed: bool,
 }
 
@@ -42,9 +42,10 @@ struct Pending {
 }
 
 pub(super) enum Request {
-    /// The latest state, once it is committed.
+    /// Returns the latest state, once it is committed.
     Snapshot,
-    /// A committed state that has all records below this high watermark, at once if there is one.
+    /// Returns a committed state that has all records below this high watermark, without waiting if such a state
+    /// exists.
     Read(Offset),
     /// Appends one batch, if the log still ends at this offset.
     Append(Offset, Vec<Record>),
@@ -62,9 +63,9 @@ pub(super) enum Reply {
 /// The committed state.
 pub(super) struct Snapshot {
     pub(super) state: Box<dyn RegistryState>,
-    /// The offset that it ends at.
+    /// The end offset of the records in the state.
     pub(super) end: Offset,
-    /// While this offset stays the same, every id stays in its subjects.
+    /// While this offset stays the same, no schema id has been removed from a subject.
     pub(super) changed: Offset,
 }
 
@@ -118,7 +119,8 @@ impl CoordinatorShard for RegistryShard {
     type Settings = Arc<dyn SchemaRegistry>;
     type Request = Request;
     type Reply = Reply;
-    /// The request, if there is one. Without a reply, the append decides it.
+    /// The request's ticket and reply, or `None` if no request caused the decision. If the reply is `None`, the result
+    /// of the append determines it.
     type FollowUp = Option<(Ticket, Option<Reply>)>;
 
     fn new(registry: Self::Settings) -> Self {

@@ -1,6 +1,6 @@
-//! Removes idle transactional ids before they expire, so that new ones find memory.
+//! Removes idle transactional ids before they expire, to free memory for new ids.
 //!
-//! Absent: which ids go (`chronik-coordinator`).
+//! Absent: the choice of the ids to evict (`chronik-coordinator`).
 
 use std::time::Duration;
 
@@ -9,17 +9,18 @@ use chronik_types::Timestamp;
 
 use super::TransactionCoordinator;
 
-/// Eviction begins above this percentage of the budget, which is below that of the status's warning.
+/// Eviction begins above this percentage of the budget, which is lower than the threshold of the cluster status
+/// warning.
 const START_PERCENT: usize = 85;
-/// One round reads every id, so it frees this percentage at once.
+/// The percentage of the budget that one round frees. A round reads every id, so it frees many at once.
 const ROUND_PERCENT: usize = 5;
 /// The pause after a round that found too few idle ids.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The request that runs a round waits no longer for a blocked shard.
+/// The time limit of a round, so that a blocked shard cannot hold up the request that runs the round.
 const ROUND_MAX: Duration = Duration::from_secs(2);
 
 impl TransactionCoordinator {
-    /// Runs one round if the budget is nearly used up and no other request runs one.
+    /// Runs one eviction round if the budget is nearly used up and no other request is running a round.
     pub(super) async fn evict_if_nearly_full(&self) {
         let (clock, percent) = (&self.runtime.env.clock, self.memory().max() / 100);
         if self.memory().used() <= percent * START_PERCENT {
@@ -48,12 +49,12 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Evicts ids of `wanted` bytes; returns whether so many were idle.
+    /// Evicts idle ids to free `wanted` bytes. Returns whether enough ids were idle.
     async fn evict(&self, now: Timestamp, wanted: usize) -> bool {
         let (mut holdings, mut shards) = (Holdings::default(), Vec::new());
         for shard in self.runtime.shards() {
             let look = move |shard: &TransactionShard| shard.holdings(now);
-            // A shard that is loading or leaving is left out.
+            // A shard that is loading or unloading is skipped.
             if let Ok(of_shard) = self.runtime.look(shard, look).await {
                 holdings.merge(of_shard);
                 shards.push(shard);

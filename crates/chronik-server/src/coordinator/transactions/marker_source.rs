@@ -10,8 +10,8 @@ use super::super::Shard;
 use super::super::shard::Command;
 use super::{TransactionCoordinator, unexpected};
 
-/// Never reaches the shard of a later term, in which sequence numbers mean other transactions, and does
-/// not keep its own shard running.
+/// A weak handle to a shard, which does not keep the shard running. It never reaches the shard of a later term, in
+/// which the same sequence numbers refer to other transactions.
 #[derive(Clone)]
 pub(crate) struct MarkerSource {
     shard: Weak<Shard<TransactionShard>>,
@@ -38,7 +38,8 @@ impl TransactionCoordinator {
 }
 
 impl MarkerSource {
-    /// Waits for committed prepare records beyond a sequence number. `None` once the term has ended.
+    /// Waits for committed prepare records with a sequence number above `after`. Returns `None` once the term has
+    /// ended.
     pub(crate) async fn take(&self, after: u64) -> Option<Vec<PreparedTransaction>> {
         loop {
             match self.ask(Request::TakeMarkers { after }).await? {
@@ -57,7 +58,7 @@ impl MarkerSource {
         self.ask(Request::MarkersWritten { sequence }).await;
     }
 
-    /// A shard that is loading keeps the request in its queue.
+    /// Sends a request to the shard. If the shard is loading, the request waits in its queue.
     async fn ask(&self, request: Request) -> Option<Result<Reply, ErrorCode>> {
         let commands = self.shard.upgrade()?.commands.clone();
         let (respond, response) = oneshot::channel();

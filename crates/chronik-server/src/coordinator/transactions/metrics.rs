@@ -1,4 +1,4 @@
-//! The transaction coordinator on `/metrics`.
+//! The transaction coordinator's metrics on `/metrics`.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 
 use super::TransactionCoordinator;
 
-/// What the coordinator and its marker sender count.
+/// The counters of the coordinator and its marker sender.
 #[derive(Default)]
 pub(crate) struct TransactionMetrics {
     pub(crate) commits: Counter,
@@ -28,7 +28,7 @@ impl TransactionCoordinator {
         let mut shards = Vec::new();
         for shard in self.runtime.shards() {
             let count = |shard: &TransactionShard| TransactionState::ALL.map(|s| shard.count(s));
-            // A shard that is loading or leaving has no numbers.
+            // A shard that is loading or unloading is skipped.
             shards.extend(self.runtime.look(shard, count).await.ok());
         }
         let help = "Transactional ids that this node coordinates, by state.";

@@ -1,4 +1,4 @@
-//! Turns what the probes and the logs have seen since the last sample into a latency and a failure.
+//! Derives the disk's latency and any failure from what the probes and the logs have observed since the last sample.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use chronik_types::DiskFault;
 use super::probe::Probes;
 use crate::broker::Broker;
 
-/// A new partition takes six inodes, and a checkpoint some more.
+/// Fewer free inodes count as a fault. A new partition takes six inodes, and a checkpoint takes some more.
 const FREE_INODES_MIN: u64 = 16;
 const SPACE_PROBE_FILE: &str = "disk-probe.tmp";
 const SPACE_PROBE_BYTES: usize = 1 << 20;
@@ -26,7 +26,7 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    /// `known` is the fault that the disk has so far.
+    /// Returns the disk's latency and its failure, if any. `known` is the fault that has been detected so far.
     pub(super) async fn sample(
         &mut self,
         node: &Broker,
@@ -63,7 +63,7 @@ impl Evidence {
     }
 }
 
-/// A lack of space that the volume's free bytes do not show.
+/// Detects a lack of space that the volume's free bytes do not show: no inodes, or an exhausted quota.
 async fn shortage(
     node: &Broker,
     has_append_failed: bool,
@@ -91,7 +91,7 @@ async fn shortage(
     is_short.then_some(DiskFault::Quota)
 }
 
-/// Without appends, nothing else would show that a quota is still used up.
+/// Writes and removes a test file. While there are no appends, nothing else would show that a quota is still exhausted.
 async fn write_new_file(node: &Broker) -> io::Result<()> {
     let (disk, path) = (
         Arc::clone(&node.env.disk),

@@ -1,7 +1,8 @@
 //! Writes and reads one byte on each of the node's devices, about once a second while another broker could take over.
 //!
-//! That is the same work on every node, whatever its load. The journal's own writes do not show a hang of the data
-//! directory, which may be on another device, nor one of its own device while it waits for a file.
+//! The probes do the same work on every node, whatever its load, so their latencies are comparable. The journal's own
+//! writes cannot replace them: they miss a hang of the data directory, which may be on another device, and a hang of
+//! the journal's device while the journal waits for a file.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,20 +19,20 @@ use chronik_types::DiskFault;
 use crate::broker::Broker;
 
 const FILE_NAME: &str = "disk-probe";
-/// So many failures in a row are a fault.
+/// This many consecutive failures count as a fault.
 const FAILURES_MAX: u32 = 3;
 
 /// The probes of a node.
 pub(super) struct Probes {
     write: Probe,
     read: Probe,
-    /// Only for a journal in a directory of its own.
+    /// Set only if the journal has its own directory.
     journal: Option<Probe>,
 }
 
 struct Probe {
     path: PathBuf,
-    /// A probe for [`WaitCause::DiskRead`] reads; any other writes and syncs.
+    /// A probe for [`WaitCause::DiskRead`] reads. Every other probe writes and syncs.
     cause: WaitCause,
     last: Mutex<Outcome>,
 }
@@ -57,7 +58,7 @@ impl Probes {
         }
     }
 
-    /// Runs for ever. A probe that hangs does not stop the others.
+    /// Runs the probes and never returns. A probe that hangs does not block the others.
     pub(super) async fn run(&self, node: &Broker, interval: Duration) {
         let journal = async {
             if let Some(journal) = &self.journal {
@@ -106,13 +107,13 @@ impl Probe {
             {
                 *self.last.lock() = Outcome::default();
                 if images.changed().await.is_err() {
-                    // The node is ending.
+                    // The node is shutting down.
                     return;
                 }
             }
             let began = clock.now();
             let result = self.attempt(&node.env, &mut file).await;
-            // These say nothing about the device.
+            // These errors do not indicate a faulty device.
             let is_harmless = |error: &io::Error| {
                 is_out_of_space(error)
                     || is_too_many_open_files(error)

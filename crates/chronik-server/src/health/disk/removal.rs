@@ -1,13 +1,15 @@
-//! Ends a node whose journal file, metadata log or active segment has been removed or replaced, alone or with its directory.
+//! Stops a node whose journal file, metadata log or active segment has been removed or replaced, alone or with its
+//! directory.
 //!
-//! Writes and syncs of an open file still succeed then, so the node would acknowledge records that no start finds (I1).
+//! Writes and syncs to a removed file still succeed while it is open, so the node would acknowledge records that are
+//! gone after a restart (I1).
 
 use chronik_io::{ExitCode, task};
 use chronik_replication::health::DiskMonitor;
 
 use crate::broker::Broker;
 
-/// Runs for ever.
+/// Checks periodically for removed files. Never returns.
 pub(super) async fn watch(node: &Broker) {
     let logs = node.replicas.logs();
     for round in 0.. {
@@ -26,12 +28,13 @@ pub(super) async fn watch(node: &Broker) {
             );
             node.env.exit.fatal(ExitCode::Storage, &reason).await;
         }
-        // A failure is tried again in the next round.
+        // A failure is retried in the next round.
         let _ = node.data_dir.restore_identity(&node.env).await;
     }
 }
 
-/// The log checks its own file too, but only when the metadata changes.
+/// Returns the metadata log's directory if it has been removed. The log checks its own file too, but only when the
+/// metadata changes.
 fn removed_metadata_log(node: &Broker) -> Option<std::path::PathBuf> {
     let dir = node.data_dir.path.join("metadata");
     matches!(node.env.disk.exists(&dir), Ok(false)).then_some(dir)

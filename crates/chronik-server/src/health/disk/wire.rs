@@ -21,7 +21,7 @@ const FORMAT: MessageFormat = MessageFormat {
 };
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
 
-/// The latencies of the peers that respond in time and have measured theirs.
+/// Requests the peers' disk latencies. Peers that respond too late or have no measurement are left out.
 pub(super) async fn ask_peers(node: &Broker) -> Vec<DiskLatency> {
     let image = node.image();
     let peers = super::peers(node, &image)

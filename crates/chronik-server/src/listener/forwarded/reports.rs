@@ -1,6 +1,7 @@
-//! What a node knows beyond the Kafka protocol, as JSON for the console.
+//! JSON reports for the console, with node state that the Kafka protocol does not expose.
 //!
-//! A report is `null` if the user may not have it. A list is `items`; later versions only add keys.
+//! A report is `null` if the user is not authorized for it. A list is under the key `items`. Later versions only add
+//! keys.
 
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_security::audit::Caller;
@@ -12,7 +13,7 @@ use crate::broker::Broker;
 /// The most followers in a report.
 const FOLLOWERS_MAX: usize = 2000;
 
-/// A report that needs Describe on the cluster.
+/// Builds a report if the caller has Describe on the cluster.
 pub(super) fn of_cluster(
     node: &Broker,
     caller: Caller<'_>,
@@ -31,7 +32,7 @@ pub(super) fn traffic(node: &Broker) -> Value {
     report
 }
 
-/// The counters of one topic or of all, as far as the user may describe them.
+/// The counters of one topic or of all topics, limited to the topics that the user may describe.
 pub(super) fn topic_traffic(node: &Broker, caller: Caller<'_>, only: Option<&str>) -> Value {
     let clock = &node.env.clock;
     let items = node.replicas.traffic().report(clock.now(), |name| {
@@ -49,8 +50,8 @@ pub(super) fn traffic_history(node: &Broker) -> Value {
     node.history.traffic.lock().report()
 }
 
-/// The samples are sums over the group's topics, so the list is empty unless the user may describe
-/// the group and all of them.
+/// A group's history. The samples are sums over the group's topics, so the list is empty unless the user may describe
+/// the group and all its topics.
 pub(super) fn group_history(node: &Broker, caller: Caller<'_>, group: &str) -> Value {
     let (image, now) = (node.image(), node.env.clock.now());
     let history = node.history.groups.lock().report(now, group);
@@ -85,7 +86,7 @@ pub(super) fn denials(node: &Broker, caller: Caller<'_>) -> Value {
     (node.security.audit).denials(is_restricted.then_some(caller.principal))
 }
 
-/// The followers outside the ISR, of the topics that the user may describe.
+/// The followers outside the ISR, in the topics that the user may describe.
 pub(super) fn followers(node: &Broker, caller: Caller<'_>) -> Value {
     let (image, now) = (node.image(), node.env.clock.now());
     let mut items = Vec::new();

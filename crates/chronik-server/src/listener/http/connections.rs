@@ -1,7 +1,7 @@
 //! The HTTP listener's connections: limited in number, in memory and in time. Keeps I14.
 //!
-//! A connection serves one request, or several for the schema registry. When all slots are taken, the oldest
-//! connection makes way, first among those without a request, so that stalled clients cannot fail a health check.
+//! A connection serves one request, or several for the schema registry. When all slots are taken, the oldest connection
+//! is closed, so that stalled clients cannot make a health check fail. Connections without a request are closed first.
 
 use std::collections::VecDeque;
 use std::io;
@@ -32,18 +32,19 @@ const UNMAPPED_CERTIFICATE: &str =
     "no rule of ssl.principal.mapping.rules matches the client's certificate";
 const CONNECTIONS_MAX: usize = 128;
 const KEPT_CONNECTIONS_MAX: usize = 1024;
-/// The size of a request's line and headers.
+/// The size limit of a request's line and headers.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
-/// The time for a client to send them.
+/// The time limit for a client to send the request line and headers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time until the client must have read the response too.
+/// The time limit for a whole exchange, until the client has read the response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether a connection serves further requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reuse {
     Never,
-    /// Until it has been idle for [`CONNECTION_TIMEOUT`], or a response finds it older than that.
+    /// The connection stays open until it has been idle for [`CONNECTION_TIMEOUT`], or until the first response after
+    /// it has reached that age.
     KeepAlive,
 }
 
@@ -51,7 +52,7 @@ pub(super) enum Reuse {
 #[derive(Clone)]
 pub(super) enum Tls {
     Off,
-    /// The first byte of a connection decides.
+    /// The first byte of a connection shows whether it uses TLS.
     Optional(Arc<TlsListener>),
     Required(Arc<TlsListener>),
 }
@@ -132,7 +133,8 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
             task: task::spawn_isolated(served, || ()),
             has_request,
         });
-        // The new connection reads its request before a burst of others can displace it.
+        // The task yields so that the new connection reads its request before a burst of other connections can displace
+        // it.
         tokio::task::yield_now().await;
     }
 }
@@ -140,7 +142,8 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
 /// The halves of a connection, with the principal and the expiry of the client's certificate.
 type Established<R, W> = (ReadHalf<R>, WriteHalf<W>, Option<(Principal, u64)>);
 
-/// `None` if the client has closed the connection. The error is that of the TLS handshake.
+/// Performs the TLS handshake unless `is_plain`. Returns `None` if the client has closed the connection, and an error
+/// if the handshake fails.
 async fn establish<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     (read, write): (R, W),
     tls: Tls,
@@ -200,17 +203,19 @@ async fn serve(
     });
     let connection = http1::Builder::new()
         .keep_alive(is_kept)
-        // A body is kept, not copied, until it is sent: the console counts its memory that long.
+        // With vectored writes, a body is retained instead of copied until it is sent, so the console's memory
+        // accounting covers it until then.
         .writev(true)
         .max_buf_size(REQUEST_BYTES_MAX)
         .timer(TokioTimer::new())
         .header_read_timeout(head_timeout)
         .serve_connection(TokioIo::new(socket), service);
-    // A client's failure or timeout concerns only that client.
+    // The result is ignored, because a client's failure or timeout concerns only that client.
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::time::timeout(CONNECTION_TIMEOUT, &mut connection).await;
     if ended.is_err() && is_kept {
-        // Closing it now could cut off a request that is on its way, so the next response announces the end.
+        // Closing the connection now could cut off a request in flight, so the next response carries `Connection:
+        // close` instead.
         is_old.store(true, Ordering::Relaxed);
         let _ = tokio::time::timeout(CONNECTION_TIMEOUT * 2, connection).await;
     }

@@ -33,7 +33,7 @@ pub(super) fn add_metrics(scrape: &mut Scrape, node: &Broker) {
     }
 }
 
-/// Every registered node has an entry, so that a series does not come and go with leaderships.
+/// Every registered node has an entry, so that a series does not appear and disappear as leaderships move.
 fn lags(node: &Broker) -> BTreeMap<NodeId, Lag> {
     let (image, now) = (node.image(), node.env.clock.now());
     let brokers = image.brokers().map(|broker| (broker.node, Lag::default()));
@@ -44,7 +44,7 @@ fn lags(node: &Broker) -> BTreeMap<NodeId, Lag> {
         let Some(state) = state.filter(|state| state.leader == Some(node.config.node_id)) else {
             continue;
         };
-        // A replica that a move adds starts empty and is throttled on purpose.
+        // A replica that a reassignment is adding is left out, because it starts empty and is throttled on purpose.
         let [adding, _] = state.changing_replicas();
         for follower in state.replicas.iter().filter(|id| !adding.contains(id)) {
             let progress = partition.follower_progress(*follower);

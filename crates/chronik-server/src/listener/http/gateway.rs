@@ -1,4 +1,4 @@
-//! What a console may use of its node: the HTTP login, and requests to any node as the logged-in user.
+//! The node's interface for a console: the HTTP login, and requests to any node as the logged-in user.
 //!
 //! A [`ConsoleUser`] comes only from a login or its session, and every request carries its principal and address.
 //! Absent: the console itself, which the binary supplies; the simulation runs without it.
@@ -31,10 +31,10 @@ use crate::listener::forwarded::{ConsoleRequest, Forwarded};
 use crate::registry::RegistryCall;
 use crate::services::Services;
 
-/// Builds the routes that serve every path that the node has no route for.
+/// Builds the console's routes, which serve every path that the node has no route for.
 pub type Console = Box<dyn FnOnce(Gateway) -> Router + Send>;
 
-/// A console's way into its node.
+/// A console's handle to its node.
 #[derive(Clone)]
 pub struct Gateway(pub(super) Pages);
 
@@ -45,7 +45,7 @@ pub enum LoginError {
     Required,
     /// The credentials are wrong.
     Rejected,
-    /// The node cannot check them now, for this reason.
+    /// The node cannot check the credentials now, for this reason.
     Unavailable(String),
     /// A single sign-on is refused, for this reason.
     SignOnRefused(String),
@@ -61,7 +61,8 @@ pub struct ConsoleUser {
     peer: SocketAddr,
     is_authenticated: bool,
     account: Option<Account>,
-    /// The session that the login may begin. A user of a session has none, so it cannot prolong itself.
+    /// The session that this login may begin. It is `None` for a user who resumed a session, so that a session cannot
+    /// extend itself.
     session: Option<Session>,
 }
 
@@ -82,7 +83,7 @@ impl Gateway {
         Box::pin(self.identify(request))
     }
 
-    /// The user of a session that began on any node.
+    /// Returns the user of an existing session, which may have begun on any node.
     #[must_use]
     pub fn resume_session<'a>(
         &'a self,
@@ -115,7 +116,8 @@ impl Gateway {
         })
     }
 
-    /// Ends a session on every node. It needs no login, which the session's holders may be unable to confirm.
+    /// Ends a session on every node. No login is required, because the nodes that hold the session may be unable to
+    /// confirm it.
     #[must_use]
     pub fn end_session<'a>(
         &'a self,
@@ -205,7 +207,7 @@ impl ConsoleUser {
         (self.account.as_ref()).map(|account| (account.display_name.as_str(), account.is_renewable))
     }
 
-    /// Begins a session and returns its token; `None` for the user of a session.
+    /// Begins a session and returns its token. Returns `None` if the user already comes from a session.
     #[must_use]
     pub fn begin_session(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async move {
@@ -220,7 +222,7 @@ impl ConsoleUser {
         self.node.may(self.caller(), operation, resource)
     }
 
-    /// Whether this node's ACLs allow creating a topic of at least one name.
+    /// Whether this node's ACLs allow the user to create a topic under at least one name.
     #[must_use]
     pub fn may_create_some_topic(&self) -> bool {
         self.node.may_create_some_topic(self.caller())
@@ -264,7 +266,7 @@ impl ConsoleUser {
         addresses.collect_btree()
     }
 
-    /// Whether a topic takes imported batches, and no other writes.
+    /// Whether a topic accepts only imported batches.
     #[must_use]
     pub fn is_importing(&self, topic: &str) -> bool {
         let image = self.node.image();
@@ -278,8 +280,8 @@ impl ConsoleUser {
         (image.topic(topic)).is_some_and(|topic| image.has_tiering(&topic.name))
     }
 
-    /// The topics in this node's store that the user may describe, also deleted ones. They are read with the
-    /// node's credentials, so this needs Describe on the cluster. The error is the reason why there is no list.
+    /// Lists the topics in this node's store that the user may describe, including deleted topics. The store is read
+    /// with the node's credentials, so the user needs Describe on the cluster. The error explains why there is no list.
     #[must_use]
     pub fn restorable_topics(&self) -> BoxFuture<'_, Result<Vec<CatalogTopic>, String>> {
         Box::pin(async move {
@@ -299,8 +301,8 @@ impl ConsoleUser {
         self.node.registry.is_in_use()
     }
 
-    /// Has the built-in schema registry serve a request of this user, with its ACLs and audit log.
-    /// Only a change creates `_schemas`. Without [`Self::has_registry`] the response is a 503.
+    /// Sends a request to the built-in schema registry as this user, subject to ACLs and the audit log. Only a write
+    /// request creates `_schemas`. If [`Self::has_registry`] is false, the response is a 503.
     #[must_use]
     pub fn call_registry(&self, request: RegistryRequest) -> BoxFuture<'static, RegistryResponse> {
         let node = Arc::clone(&self.node);
@@ -313,8 +315,8 @@ impl ConsoleUser {
         Box::pin(async move { node.registry.call_for_console(call).await })
     }
 
-    /// Has a node serve a request of this user. The error is the reason why there is no response.
-    /// Boxed, or the caller's crate would compile every request handler again.
+    /// Sends a request to a node as this user. The error explains why there is no response. The future is boxed so that
+    /// the caller's crate does not compile every request handler again.
     #[must_use]
     pub fn send(
         &self,
@@ -331,7 +333,7 @@ impl ConsoleUser {
     }
 }
 
-/// An identity without a credential that this node checks.
+/// An identity whose credential this node does not check.
 const fn external(principal: Principal) -> Identity {
     Identity {
         principal,
@@ -350,7 +352,7 @@ fn origin(client: &Client, request: &Parts) -> Origin {
     }
 }
 
-/// The client in a proxy's header, without its port, which differs for each connection.
+/// The client's address from a proxy's header, without the port, which differs for each connection.
 fn forwarded_client(list: &str) -> String {
     // The first entry is the client; the others are proxies.
     let entry = list.split(',').next().unwrap_or_default();

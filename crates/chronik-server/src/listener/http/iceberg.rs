@@ -1,4 +1,4 @@
-//! `/iceberg`: hands the request of a user that has logged in to the tables' REST catalog.
+//! `/iceberg`: passes a logged-in user's request to the Iceberg REST catalog.
 
 use axum::Extension;
 use axum::http::header::CONTENT_TYPE;
@@ -32,7 +32,7 @@ async fn serve(viewer: MaybeViewer, method: &Method, uri: &Uri) -> CatalogRespon
             "the node has no chronik.table.url",
         );
     };
-    // An empty list would tell a client that its tables are gone.
+    // Without metadata the list would be empty, and a client would conclude that its tables are gone.
     if !viewer.node.knows_its_cluster().await {
         return error(
             503,

@@ -1,8 +1,8 @@
 //! The HTTP login, and the ACL checks of the pages.
 //!
-//! Once a client listener authenticates, every route but the probes needs Basic credentials, a Bearer
-//! token or a client certificate, as far as a Kafka listener would accept them from the same client.
-//! Until then the client is `User:ANONYMOUS`, to which ACLs apply too.
+//! If any client listener authenticates, every route except the probes needs Basic credentials, a Bearer token or a
+//! client certificate. They are accepted only if a Kafka listener would accept them from the same client. If no
+//! listener authenticates, the client is `User:ANONYMOUS`, to which ACLs apply too.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,19 +33,19 @@ use crate::services::Services;
 /// The name of this listener in the audit log and in metrics.
 const LISTENER: &str = "http";
 
-/// What the connection knows of its client.
+/// The client of a connection.
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) peer: SocketAddr,
-    /// The principal of its verified certificate.
+    /// The principal of the client's verified certificate.
     pub(super) certified: Option<Principal>,
-    /// When that certificate expires.
+    /// When the client's certificate expires.
     pub(super) certificate_expiry: Option<Timestamp>,
     /// The connection's latest login.
     login: Arc<Mutex<Option<Login>>>,
 }
 
-/// A successful login, which holds until it expires or any stored credential changes.
+/// A successful login, which is valid until it expires or any stored credential changes.
 struct Login {
     header: HeaderValue,
     identity: Identity,
@@ -53,9 +53,9 @@ struct Login {
 }
 
 impl Client {
-    /// `certificate` has the principal and the end of the validity, in seconds since 1970.
+    /// `certificate` has the principal and the expiry time, in seconds since 1970.
     pub(super) fn new(peer: SocketAddr, certificate: Option<(Principal, u64)>) -> Self {
-        // A socket for both families has IPv4 addresses inside those of IPv6.
+        // A dual-stack socket reports IPv4 clients as IPv4-mapped IPv6 addresses.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let (certified, not_after) = certificate.unzip();
         let millis = not_after.and_then(|seconds| i64::try_from(seconds).ok()?.checked_mul(1000));
@@ -91,20 +91,21 @@ impl Client {
         Ok(principal)
     }
 
-    /// Whether `max.connections.per.ip` allows its address no connection.
+    /// Whether `max.connections.per.ip` is 0 for the client's address.
     pub(super) fn is_excluded(&self, node: &Broker) -> bool {
         let (image, config) = (&node.image(), &node.config);
         let limits = BrokerSettings { image, config }.connection_limits(HTTP_LISTENER);
         limits.of_address(self.peer.ip()) == Some(0)
     }
 
-    /// The principal of its certificate, if that alone is a login.
+    /// The principal of the client's certificate, if a certificate alone is accepted as a login.
     pub(super) fn certificate_login(&self, node: &Broker) -> Option<Principal> {
         let principal = self.certified.clone();
         principal.filter(|_| self.logins(node).accepts_certificate)
     }
 
-    /// Whether this node would have accepted the login of a session from this address.
+    /// Whether the client may resume a session: this node must accept the session's original login from the client's
+    /// address.
     pub(super) fn may_resume(&self, node: &Broker, grant: &Grant) -> bool {
         let logins = node.config.http_login(HttpClient {
             is_remote: !self.peer.ip().is_loopback(),
@@ -137,12 +138,12 @@ pub(super) struct Viewer {
 }
 
 impl Viewer {
-    /// Whether the client may learn of a resource. A denial is not logged.
+    /// Whether the client may describe a resource. A denial is not logged.
     pub(super) fn may_describe(&self, resource: Resource<'_>) -> bool {
         (self.node).may(self.caller(), AclOperation::Describe, resource)
     }
 
-    /// The response to a client that may not describe the resource; a denial is logged.
+    /// Returns a 403 response if the client may not describe the resource. The denial is logged.
     pub(super) fn deny(&self, route: &'static str, resource: Resource<'_>) -> Option<Response> {
         let allowed = (self.node).authorize(self.caller(), route, AclOperation::Describe, resource);
         let text = "this page needs the Describe permission\n";
@@ -158,8 +159,8 @@ impl Viewer {
     }
 }
 
-/// Keeps an address that may have no Kafka connection away from the groups, the catalog and the console. Probes and
-/// scrapers are no Kafka clients, so an allow list does not name them.
+/// Rejects requests for the groups, the catalog and the console from an address that may not open a Kafka connection.
+/// Probes and metrics are exempt, because their clients are not Kafka clients and so are not on an allow list.
 pub(super) async fn check_address(
     State(pages): State<Pages>,
     request: Request,
@@ -180,8 +181,8 @@ fn route(request: &Request) -> &str {
     request.uri().path().split('/').nth(1).unwrap_or_default()
 }
 
-/// Adds a [`Viewer`] to the request. Without one, only a route that needs no login runs, or any
-/// route while the node starts; a page that needs a viewer then responds with 503.
+/// Adds a [`Viewer`] to the request. A request without a viewer proceeds only if its route needs no login, or if the
+/// node is still starting. A page that needs a viewer then responds with 503.
 pub(super) async fn identify(
     State(pages): State<Pages>,
     mut request: Request,

@@ -1,4 +1,4 @@
-//! The page of `/metrics`: reads the node's state and hands it to `telemetry`.
+//! The `/metrics` page: reads the node's state and passes it to `telemetry`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -14,10 +14,10 @@ use crate::services::Services;
 use crate::telemetry::metrics::PartitionCounts;
 use crate::telemetry::{log_metrics, process_metrics, stalls};
 
-/// The media type of what `prometheus-client` writes.
+/// The media type of the output of `prometheus-client`.
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// As in Kafka, a transaction is late once it has been idle for this much more than the maximum timeout.
+/// As in Kafka, a transaction is late once it has been idle for this much longer than the maximum timeout.
 const LATE_TRANSACTION_MARGIN: Duration = Duration::from_secs(300);
 
 pub(super) async fn render(node: &Services) -> String {

@@ -1,6 +1,7 @@
-//! `/can-restart` and `/caught-up`: probes for rolling restarts, about this node or the one named.
+//! `/can-restart` and `/caught-up`: probes for rolling restarts, about this node or the node in the path.
 //!
-//! They need no login, but the reasons for a "no" name topics and need Describe on the cluster.
+//! The probes need no login. The reasons for a "no" contain topic names, so they are shown only with Describe on the
+//! cluster.
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -37,7 +38,7 @@ async fn answer(
     blockers: fn(&Survey, NodeId) -> Vec<String>,
 ) -> Answer {
     let stage = pages.health.stage();
-    // Until then the metadata describes this node's previous process.
+    // Until the node is ready, the metadata describes its previous process.
     let Some(node) = pages.node.get().filter(|_| stage == Stage::Ready) else {
         return (StatusCode::SERVICE_UNAVAILABLE, format!("no: {stage}\n"));
     };

@@ -1,7 +1,7 @@
 //! The schema registry's listener: the login, and the limits of requests and responses. Keeps I14.
 //!
-//! It has the HTTP listener's TLS settings and logins. Every error has the registry's JSON form.
-//! Absent: ACLs and forwarding (`registry`), and the routes (`chronik-registry`).
+//! The listener uses the HTTP listener's TLS settings and logins. Every error has the registry's JSON format. Absent:
+//! ACLs and forwarding (`registry`), and the routes (`chronik-registry`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -37,12 +37,12 @@ const MEDIA_TYPES: [&str; 3] = [
     "application/vnd.schemaregistry+json",
     "application/json",
 ];
-/// A request's body, and all bodies together.
+/// The size limits of one request body, and of all request bodies together.
 const BODY_BYTES_MAX: usize = 4 << 20;
 const BODIES_BYTES_MAX: usize = 32 << 20;
-/// Requests that are served at once.
+/// The most requests that are served concurrently.
 const REQUESTS_MAX: usize = 64;
-/// The time for a body to arrive, and for each wait for memory or a permit.
+/// The time limit for a body to arrive, and for each wait for memory or a permit.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 struct Listener {
@@ -172,7 +172,7 @@ async fn identify(
     }
 }
 
-/// The first type that `Accept` names; all have the same body.
+/// The first of [`MEDIA_TYPES`] that `Accept` names. The body is the same for all types.
 fn media_type(headers: &HeaderMap) -> &'static str {
     let is_named = |wanted: &&str| {
         let lists = headers.get_all(ACCEPT).iter().flat_map(HeaderValue::to_str);
@@ -185,7 +185,7 @@ fn media_type(headers: &HeaderMap) -> &'static str {
         .unwrap_or(MEDIA_TYPES[0])
 }
 
-/// Counts a large response in the memory for replies until the client has read it. Small ones are
+/// Charges a large response to the memory budget for responses until the client has read it. Small responses are
 /// bounded by the number of connections.
 async fn charge(
     node: &Broker,
@@ -206,7 +206,8 @@ async fn charge(
         return Ok(RegistryResponse { status, body });
     }
     let replies = &node.budgets.replies;
-    // A schema waits its turn among the fetches; a long list must leave them half of the pool.
+    // A response up to the size of a schema queues for memory along with the fetches. A larger response is a long list,
+    // and must leave half of the budget to the fetches.
     let memory = match body.len() <= BODY_BYTES_MAX {
         true => (timeout(WAIT_MAX, replies.reserve(body.len())).await.ok()).and_then(Result::ok),
         false => replies.try_reserve_spare(body.len()),

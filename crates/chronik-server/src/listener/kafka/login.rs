@@ -30,14 +30,15 @@ use crate::broker::authentication::{Attempt, Exchange, Step};
 use crate::net::{Frame, Reply};
 use crate::resources::request_budget::RequestReservation;
 
-/// A client needs a second ApiVersions request if the node does not know its first one's version.
+/// The most ApiVersions requests before a login. A client needs a second request if the node does not support the
+/// version of its first.
 const API_VERSIONS_MAX: usize = 3;
-/// While other clients wait for a connection, a login is given up after this long.
+/// The time limit of a login while other clients wait for a connection slot.
 const PRESSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Kafka's minimum time between two re-authentications.
 const REAUTHENTICATION_SPACING: Duration = Duration::from_secs(1);
 
-/// What a connection keeps of its login.
+/// The state of a connection's SASL session.
 pub(super) struct Session {
     mechanism: Mechanism,
     expiry: Option<Instant>,
@@ -45,7 +46,7 @@ pub(super) struct Session {
     registration: Registration,
 }
 
-/// What a session does with a request.
+/// How a session handles a request.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Gate {
     Admit,
@@ -53,17 +54,18 @@ pub(super) enum Gate {
     Expired,
 }
 
-/// How far a login has come.
+/// The progress of a login.
 struct Progress {
     /// The mechanism, once the handshake has chosen one.
     chosen: Option<(Mechanism, Exchange)>,
-    /// When the latest message arrived. Counting the delay from here hides how long its check took.
+    /// When the latest message arrived. The failure delay counts from this time, which hides how long the credential
+    /// check took.
     received: Instant,
 }
 
 /// Why a login did not succeed.
 enum Stop {
-    /// With the response that follows the delay, if there is one.
+    /// The login failed. The response, if there is one, is sent after the failure delay.
     Failed(Failure, Option<Rope>),
     Ended(End),
 }
@@ -89,7 +91,7 @@ struct Success {
     response: Rope,
 }
 
-/// What a response needs of its request's header.
+/// The fields of a request header that the response needs.
 #[derive(Clone, Copy)]
 struct Header {
     correlation_id: i32,
@@ -126,7 +128,7 @@ impl Connection {
         end
     }
 
-    /// What the session, if there is one, does with a request.
+    /// Decides how the session, if there is one, handles a request.
     pub(super) fn gate(&self, frame: &Frame) -> Gate {
         let Some((session, expiry)) = self.session.as_ref().and_then(|s| Some((s, s.expiry?)))
         else {
@@ -176,12 +178,14 @@ impl Connection {
         let Identity {
             principal, source, ..
         } = success.identity;
-        // A revocation during the exchange came before the session was registered.
+        // The credential is checked again, because a revocation during the exchange would have missed the session,
+        // which was not registered yet.
         if source.is_revoked(self.node.image().credentials(), self.node.env.clock.wall()) {
             return Err(End::SessionRevoked);
         }
         *self.info.principal.lock() = principal;
-        // Its entries would have to be compared with the new groups name by name.
+        // The cache of allowed topics is cleared, because keeping it would require comparing the old and new groups
+        // name by name.
         *self.info.allowed_topics.lock() = Default::default();
         *self.info.has_token_login.lock() = matches!(source, CredentialSource::DelegationToken(_));
         self.send(success.response).await
@@ -233,7 +237,7 @@ impl Connection {
         let due = progress.received + config.failure_delay;
         node.env.clock.sleep_until(due).await;
         if let Some(response) = response {
-            // A client that does not read must not keep the connection.
+            // The timeout ensures that a client that does not read cannot keep the connection open.
             let _ = tokio::time::timeout(node.config.sasl.login_timeout, self.send(response)).await;
         }
         Err(End::Login(failure))
@@ -254,7 +258,7 @@ impl Connection {
         let (mechanism, lifetime_max, is_raw) = self.handshake(config, handshake).await?;
         let (_, exchange) = (progress.chosen).insert((mechanism, Exchange::new(mechanism)));
         loop {
-            // The step may wait, and the message stays charged meanwhile.
+            // The step may wait, so the message's memory reservation is held meanwhile.
             let (header, message, _reservation) = self.next_message(is_raw).await?;
             progress.received = node.env.clock.now();
             let step = exchange.step(&node, (&info.listener, info.peer.ip()), &message);
@@ -347,7 +351,7 @@ impl Connection {
         Ok((Some(header), request.auth_bytes, Some(frame.reservation)))
     }
 
-    /// A re-authentication keeps the mechanism and the principal.
+    /// Checks that a re-authentication keeps the mechanism and the principal.
     fn check_unchanged(&self, mechanism: Mechanism, step: Step) -> Result<Step, Failure> {
         match (&self.session, &step) {
             (Some(session), _) if session.mechanism != mechanism => Err(Failure::MechanismChanged),
@@ -358,7 +362,8 @@ impl Connection {
         }
     }
 
-    /// Raw frames cannot carry an error, and a client must not get one that is not final.
+    /// Builds the response to a failed login. None is sent with raw frames, which cannot carry an error, or for a
+    /// transient failure, which the client would treat as final.
     fn reject(&self, header: Option<Header>, mechanism: Mechanism, failure: Failure) -> Stop {
         let header = header.filter(|_| !matches!(failure, Failure::Unavailable(_)));
         let message = failure.client_message(mechanism, self.session.is_some());

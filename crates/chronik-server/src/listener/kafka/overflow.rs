@@ -1,10 +1,12 @@
-//! Connections beyond the node's limit. They are accepted, because an operator would otherwise wait in the listener's backlog.
+//! Connections beyond the node's connection limit. They are accepted because an operator's tool would otherwise wait in
+//! the listener's backlog.
 //!
 //! ```text
 //! unknown ─(first request)─► an operator's tool: served      an application: waits ─► closed
-//! any of them ─(a regular slot becomes free)─► regular
+//! any state ─(a regular slot becomes free)─► regular
 //! ```
-//! The client id tells a tool from an application. It grants no right, and the login and the ACLs apply as usual.
+//! The client id distinguishes a tool from an application. It grants no permission: the login and the ACLs apply as
+//! usual.
 
 use std::time::Duration;
 
@@ -16,11 +18,12 @@ use crate::net::Frame;
 use crate::resources::connection_slots::ConnectionSlots;
 use crate::resources::memory_budget::Reservation;
 
-/// Stalled clients lose their slots within this time.
+/// How long a connection waits for a regular slot. Stalled clients lose their slots within this time.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The time for a handshake and a first request while further connections wait.
+/// The minimum time that a connection gets for its handshake and first request while further connections wait.
 const UNKNOWN_MIN: Duration = Duration::from_secs(2);
-/// The same for the commands of a tool. Applications have admin clients too, which must not keep the slots.
+/// The minimum time that an operator's tool gets while further connections wait. It is limited because applications
+/// have admin clients too, which must not keep the slots.
 const OPERATOR_MIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -32,7 +35,7 @@ enum Standing {
     Regular,
 }
 
-/// The state of one such connection.
+/// The state of one overflow connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Overflow(watch::Sender<Standing>);
 

@@ -1,7 +1,7 @@
 //! A connection's pending responses, oldest first.
 //!
-//! It is bounded by the requests' count and bytes, so that one client neither takes the memory budget
-//! nor makes every group commit long. Responses that are ready together go out in one write.
+//! The pipeline is bounded by the number and the bytes of its requests, so that one client can neither exhaust the
+//! memory budget nor slow down every group commit. Responses that are ready at the same time are sent in one write.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -16,7 +16,7 @@ const JOINED_BYTES: usize = 16 << 10;
 
 /// The pending responses of one connection.
 pub(super) struct Pipeline {
-    /// Each with the size of its request.
+    /// Each pending response, with the size of its request.
     pending: VecDeque<(PendingAnswer, usize)>,
     bytes: usize,
     requests_max: usize,
@@ -37,7 +37,7 @@ impl Pipeline {
         self.pending.is_empty()
     }
 
-    /// Whether another request may be read. An empty pipeline accepts one of any size.
+    /// Whether another request may be read. An empty pipeline accepts a request of any size.
     pub(super) fn has_room(&self) -> bool {
         self.is_empty() || (self.pending.len() < self.requests_max && self.bytes < self.bytes_max)
     }
@@ -47,7 +47,7 @@ impl Pipeline {
         self.pending.push_back((answer, request_bytes));
     }
 
-    /// The oldest response, joined with the small ones behind it that are ready too. Cancel-safe, and
+    /// Returns the oldest response, joined with the small responses behind it that are also ready. Cancel-safe, and
     /// never ready while the pipeline is empty.
     pub(super) async fn next(&mut self) -> Result<Answer, Refused> {
         poll_fn(|cx| {

@@ -12,13 +12,13 @@ use chronik_types::Principal;
 use crate::api::ConnectionInfo;
 use crate::broker::Broker;
 
-/// A client certificate in the audit log.
+/// The mechanism name of a client certificate in the audit log.
 const MECHANISM: &str = "SSL";
-/// While other clients wait for a connection, a handshake is given up after this long.
+/// The time limit of a handshake while other clients wait for a connection slot.
 const PRESSED_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The halves of a new connection, after the handshake if its listener has TLS. `None` if the
-/// connection is to be closed; the reason is logged.
+/// Returns the halves of a new connection, after the handshake if its listener uses TLS. Returns `None` if the
+/// connection must be closed, and logs the reason.
 pub(super) async fn open(
     node: &Broker,
     socket: TcpStream,
@@ -30,7 +30,7 @@ pub(super) async fn open(
     }
     let tls = node.security.tls.listener(&info.listener);
     let tls = tls.expect("a node with a TLS listener has loaded its key store");
-    // Boxed, so that the task of a connection does not carry the handshake's state for life.
+    // The future is boxed so that the connection's task does not keep the handshake's state for its whole lifetime.
     match Box::pin(handshake(node, &tls, socket, info)).await {
         Ok(halves) => return Some(halves),
         Err(None) => node.metrics.connection_closed(false),

@@ -1,8 +1,8 @@
-//! Decides what a connection that has proven no cluster secret may do.
+//! Decides what a connection may do if it has not authenticated with the cluster secret.
 //!
-//! Such connections exist only on loopback. A cluster that is open to every client admits them all. One
-//! that restricts its clients, or is getting a secret, serves only those that name an existing member.
-//! Absent: a proof of that name, which needs the secret, and a way to learn of a leader that joined while
+//! Such connections exist only on loopback. A cluster that is open to every client admits them all. A cluster that
+//! restricts its clients, or is being given a secret, serves only callers that identify themselves as an existing
+//! member. Absent: proof of that identity, which needs the secret, and a way to learn of a leader that joined while
 //! this node was down, because only the leader describes the quorum.
 
 use chronik_controller::MetadataImage;
@@ -13,10 +13,10 @@ use super::PeerContext;
 use crate::peer::PeerApiKey;
 use crate::peer::handshake::Accepted;
 
-/// How this node regards a connection's caller. It changes with the metadata.
+/// The admission status of a connection's caller. It changes with the metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Standing {
-    /// It has proven the secret, needs none, or is a member.
+    /// The caller has authenticated with the secret, needs no secret, or is a member.
     Admitted,
     /// This node has no metadata log yet, so it knows no members.
     Undecided,
@@ -39,10 +39,11 @@ impl Standing {
     }
 
     fn in_quorum(quorum: &QuorumState, member: Member) -> Self {
-        // A node that replays the log from its start has not seen its leader become a member yet.
+        // The leader counts too, because a node that replays the log from its start has not yet seen its leader become
+        // a member.
         let mut known = quorum.members.iter().map(|known| known.member);
         let is_known = quorum.leadership.leader == Some(member) || known.any(|m| m == member);
-        // The zero directory holds the place of a voter that was absent when the cluster formed.
+        // The zero directory id is only a placeholder for a voter that was absent when the cluster formed.
         if is_known && !member.directory_id.get().is_zero() {
             Self::Admitted
         } else if quorum.members.is_empty() {
@@ -52,7 +53,8 @@ impl Standing {
         }
     }
 
-    /// Whether a request is served. An introduction only reads, and the voters need it to form a cluster.
+    /// Whether a request is served. `Introduce` is always allowed, because it is read-only and the voters need it to
+    /// form a cluster.
     pub(super) const fn permits(self, key: Option<PeerApiKey>) -> bool {
         matches!(
             (self, key),
@@ -66,7 +68,7 @@ impl Standing {
     }
 }
 
-/// Why a node without the secret is refused, for both logs.
+/// The reason why a node without the secret is refused. Both nodes log it.
 pub(super) fn refusal(member: Member) -> String {
     format!(
         "node {member} is not a member, and this cluster admits a new member only with a cluster secret: add one to the running nodes (docs/security.md, \"The cluster secret\"), and start the new node with --cluster-secret-file; if instead it is a controller that joined while the refusing node was down, restart it so that an older member takes over"

@@ -1,6 +1,6 @@
-//! Refreshes the single sign-ons whose turn on this holder has come, and tells their other holders the result.
+//! Refreshes the single sign-on sessions that are due on this holder, and sends the result to their other holders.
 //!
-//! It is a task of its own, so a browser that cancels its request cannot lose a rotated refresh token.
+//! The refresh runs in its own task, so that a rotated refresh token is not lost when a browser cancels its request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ async fn refresh(node: &Arc<Broker>, key: Digest, session: Session, claim: Claim
     let has_ended = match outcome {
         Ok(_) => false,
         Err(OidcError::Refused(_)) => true,
-        // The user then gets the login page, where a password still works.
+        // After the last try the session ends, so that the user gets the login page, where a password still works.
         Err(OidcError::Unavailable(_)) => sessions.is_last_try(&key, clock.now()),
     };
     renewal.advance(node.config.node_id, outcome.is_ok());

@@ -1,6 +1,6 @@
 //! The token of a console session: `NODE-NODE-NODE.SECRET`, with the ids of its one to three holders.
 //!
-//! The session's key covers the ids, so a token that names fewer or other holders finds no session.
+//! The session's key is a digest that includes the ids, so a token with fewer or different holders matches no session.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use chronik_types::NodeId;
 
 use super::HOLDERS_MAX;
 
-/// It has no `Debug`, because it is a secret.
+/// A session token. It does not implement `Debug`, because it is a secret.
 pub(in crate::listener) struct Token {
     holders: Vec<NodeId>,
     secret: String,
@@ -38,7 +38,7 @@ impl Token {
         &self.holders
     }
 
-    /// What the holders store and exchange in place of the token.
+    /// The digest that the holders store and exchange instead of the token.
     pub(super) fn key(&self) -> Digest {
         digest(self.to_string().as_bytes())
     }

@@ -19,8 +19,9 @@
 //! renewal:  subject string, option of a refresh token as a list of u8, generation u32, interval in ms u32,
 //!           list of holders i32
 //! ```
-//! The kinds from 3 on need level 19 of `chronik.version`. From level 22 a renewal may begin with an empty string, which no
-//! subject is, and whether UserInfo had the person and the groups, as two bools.
+//! Kinds 3 and above need level 19 of `chronik.version`. From level 22, a renewal may begin with an empty string, which
+//! is
+//! never a valid subject, followed by two bools: whether UserInfo had the person, and whether it had the groups.
 
 use std::time::Duration;
 
@@ -44,15 +45,15 @@ const INVALID: DecodeError = DecodeError::Invalid { what: FORMAT.what };
 /// A request to a holder.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Request {
-    /// Record the session.
+    /// Stores the session.
     Hold(Box<Session>),
-    /// Check the session for a request from this origin, with metadata at least this new.
+    /// Validates the session for a request from this origin, with metadata at least as new as this index.
     Resume(Origin, Option<LogIndex>),
-    /// Forget the session.
+    /// Removes the session.
     End,
-    /// Take over the result of a holder's refresh.
+    /// Applies the result of another holder's refresh.
     Refreshed(Box<Refreshed>),
-    /// Leave the next refresh to this holder.
+    /// Reserves the next refresh for the holder in the claim.
     Claim(Claim),
 }
 
@@ -61,7 +62,7 @@ pub(super) enum Response {
     No,
     Yes,
     Granted(Grant),
-    /// The provider must confirm the session first; ask again.
+    /// The provider must confirm the session first, so the caller should retry.
     Overdue,
 }
 

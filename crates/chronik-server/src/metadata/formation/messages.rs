@@ -1,4 +1,4 @@
-//! What voters say to each other before there is a cluster, and how it is written.
+//! The messages that voters exchange before a cluster exists, and their encoding.
 //!
 //! ```text
 //! introduction: member, cluster id (option), whether it has state, voters (list of node i32, address)
@@ -13,17 +13,17 @@ use chronik_types::{ClusterId, CollectBTree};
 
 use super::Voter;
 
-/// What a voter says of itself before there is a cluster.
+/// A voter's description of itself, sent before a cluster exists.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Introduction {
     pub(super) member: Member,
     pub(super) cluster_id: Option<ClusterId>,
-    /// Whether its metadata log holds anything; a vote alone is nothing.
+    /// Whether the voter's metadata log has any entries or a snapshot. A stored vote alone does not count.
     pub(super) has_state: bool,
     pub(super) voters: Vec<Voter>,
 }
 
-/// A cluster that is to be.
+/// The proposal of a new cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Form {
     pub(super) initiator: Member,

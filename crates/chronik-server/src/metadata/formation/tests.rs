@@ -1,4 +1,4 @@
-//! One voter's decisions, without the others.
+//! Tests of one voter's decisions, without running the other voters.
 
 use chronik_io::fs::RealDisk;
 use chronik_io::{Clock, Exit, Rng};
@@ -18,7 +18,7 @@ fn cluster(id: u8) -> ClusterId {
     ClusterId::new(Uuid::from_bytes([id; 16]))
 }
 
-/// Nobody listens there.
+/// A voter with an address at which nothing listens.
 fn voter(id: i32) -> Voter {
     Voter {
         node_id: NodeId::new(id),
@@ -57,7 +57,7 @@ async fn formation(dir: &std::path::Path, with_majority: bool) -> Formation {
     Formation::new(env, data_dir, raft, Arc::new(peers), part)
 }
 
-/// What a voter asks node 2.
+/// An encoded Form request from `initiator` to node 2.
 fn form(initiator: Member, cluster_id: ClusterId, two: &Formation) -> Vec<u8> {
     let form = Form {
         initiator,
@@ -113,7 +113,7 @@ async fn a_choice_gives_way_to_a_cluster_that_exists_until_it_has_begun() {
             assert!(two.begin(chosen).await.is_ok());
         }
         let formed = introduction(member(3), cluster(9), true);
-        // Nobody is there to take it in.
+        // No node is listening, so the join request fails.
         assert!(matches!(
             two.follow(&voter(3), &formed).await,
             Waiting::Refused(_)
@@ -139,7 +139,7 @@ async fn an_acceptance_ends_once_its_initiator_is_in_another_cluster() {
     let told = |cluster_id| [(&one, introduction(member(1), cluster_id, false))];
     two.let_go(before, &told(cluster(9))).await;
     assert_eq!(two.data_dir.membership().await, before);
-    // Said before this voter accepted, it means nothing.
+    // A response from before this voter accepted the proposal is ignored.
     two.let_go(Membership::default(), &told(cluster(8))).await;
     assert_eq!(two.data_dir.membership().await, before);
     two.let_go(before, &told(cluster(8))).await;

@@ -10,8 +10,8 @@ use crate::telemetry::history::GROUPS_MAX;
 type Commits = Vec<((TopicId, PartitionId), Offset)>;
 
 impl GroupCoordinator {
-    /// Reads at most [`SERIES_MAX`] offsets, those of groups with members first. A group is left out
-    /// unless all its offsets are read.
+    /// Reads at most [`SERIES_MAX`] offsets, starting with the groups that have members. A group is left out unless all
+    /// its offsets are read.
     pub(crate) async fn commits(&self, image: &MetadataImage) -> Vec<(String, Commits)> {
         let (mut groups, mut left) = (Vec::<(String, Commits)>::new(), SERIES_MAX);
         let of_existing_topic = |committed: &GroupOffset| {

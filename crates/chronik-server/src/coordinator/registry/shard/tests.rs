@@ -14,7 +14,7 @@ const NOW: Now = Now {
     serving_since: None,
 };
 
-/// Counts the records with a value as versions, and lacks two batches of id records.
+/// A state that counts each record with a value as a version, and reports two batches of id records as missing.
 #[derive(Clone, Default)]
 struct Versions(usize);
 
@@ -69,7 +69,7 @@ fn shard() -> RegistryShard {
     RegistryShard::of(Box::new(Versions::default()))
 }
 
-/// Submits the record 9. Returns the key that the shard appends, and its reply.
+/// Requests an append of a record with key 9. Returns the key that the shard actually appends, and its reply.
 fn change(shard: &mut RegistryShard) -> (u8, Reply) {
     let request = Request::Append(shard.next, vec![record(9, 1)]);
     let decision = shard.handle(NOW, request, Ticket(0));
@@ -106,7 +106,7 @@ fn a_read_gets_the_committed_state_at_once_while_a_change_is_not_committed() {
     let mut shard = shard();
     change(&mut shard);
     change(&mut shard);
-    // The versions that it shows, and whether it is sent at once.
+    // For each high watermark: the number of versions in the reply, and whether the reply is sent at once.
     let reads = [0, 1, 2].map(|committed| {
         let decision = shard.handle(NOW, Request::Read(Offset::new(committed)), Ticket(0));
         let Answer { reply, after, .. } = shard.finish(NOW, decision, Ok(())).remove(0);

@@ -1,4 +1,4 @@
-//! The two steps of a login through the identity provider. Each may reach any node.
+//! The two steps of a login through the identity provider. Each step may be served by any node.
 
 use axum::http::request::Parts;
 use chronik_io::task::BoxFuture;
@@ -14,8 +14,8 @@ use crate::listener::http::login::Client;
 use crate::listener::sessions;
 
 impl Gateway {
-    /// The URL of the provider's login page, and the secret that the browser must keep. With `prompts`, the provider
-    /// asks for credentials even if it knows the browser.
+    /// Returns the URL of the provider's login page, and the secret that the browser must keep. With `prompts`, the
+    /// provider prompts for credentials even if the browser is already logged in there.
     #[must_use]
     pub fn begin_sign_on<'a>(
         &'a self,
@@ -32,7 +32,8 @@ impl Gateway {
         })
     }
 
-    /// Begins a session and returns its token. `query` is that with which the provider has sent the browser back.
+    /// Begins a session and returns its token. `query` is the query string of the provider's redirect back to the
+    /// console.
     #[must_use]
     pub fn finish_sign_on<'a>(
         &'a self,
