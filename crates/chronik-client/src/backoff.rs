@@ -1,7 +1,7 @@
-//! When to try again, and when to stop trying.
+//! Retries with exponential backoff and an overall timeout.
 //!
-//! Waits double up to a limit. Absent: jitter; few clients of this kind meet at one server, and
-//! a simulation has to repeat.
+//! The wait doubles up to a limit. Absent: jitter, because few of these clients connect to one server, and a simulation
+//! must be reproducible.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use chronik_types::Instant;
 
 use crate::ClientError;
 
-/// The waits between tries.
+/// The waits between attempts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     pub(crate) min: Duration,
@@ -18,7 +18,7 @@ pub(crate) struct Backoff {
     pub(crate) on_retry: fn(&ClientError),
 }
 
-/// One operation being tried.
+/// The retry state of one operation.
 #[derive(Debug)]
 pub struct Retry {
     clock: Clock,
@@ -29,7 +29,7 @@ pub struct Retry {
 }
 
 impl Retry {
-    /// Starts now and stops trying after `patience`.
+    /// Starts the timer now. Retries stop once `patience` has elapsed.
     pub(crate) fn new(clock: &Clock, backoff: Backoff, patience: Duration) -> Self {
         Self {
             started: clock.now(),
@@ -40,13 +40,13 @@ impl Retry {
         }
     }
 
-    /// Something went well: the next failure counts from then on.
+    /// Restarts the timer and the backoff after the operation has made progress.
     pub(crate) fn reset(&mut self) {
         self.started = self.clock.now();
         self.wait = self.backoff.min;
     }
 
-    /// Waits before the next try, or gives the error back if there shall be none.
+    /// Waits before the next attempt. Returns an error instead if `error` is not retriable or the time is up.
     pub async fn again(&mut self, error: ClientError) -> Result<(), ClientError> {
         if !error.is_retriable() {
             return Err(error);

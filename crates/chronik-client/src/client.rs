@@ -1,8 +1,8 @@
-//! A cluster: where its nodes are, who leads what, and calls that try again.
+//! The client of a cluster: it tracks node addresses and partition leaders, and retries failed calls.
 //!
-//! Metadata is what some node last said; a retriable failure makes the next look-up ask again.
-//! A call that failed in transit is repeated, so what it does must bear that: creating a topic
-//! may then report that it exists. Absent: membership in groups, any task of its own.
+//! The client caches the last metadata that it received from any node, and refreshes it after a retriable failure. A
+//! call that failed in transit is repeated, so callers must tolerate duplicates: for example, creating a topic may then
+//! report that it already exists. Absent: group membership and background tasks.
 
 mod acls;
 mod admin;
@@ -82,28 +82,28 @@ pub use transactions::{DescribedTransaction, ListedTransaction, TransactionFilte
 pub use trim::{PlannedTrim, TrimFailure, TrimTarget};
 pub use users::{DelegationToken, ScramCredentials, StoredCredential};
 
-/// How a client behaves.
+/// The options of a client.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// How each of its connections behaves.
+    /// The options for each connection.
     pub connection: ConnectionOptions,
-    /// How long a call is tried again while its failures are retriable.
+    /// How long a call is retried while its failures are retriable.
     pub patience: Duration,
-    /// How long a topic may be unknown before it counts as missing: a node may not have heard
-    /// yet of what another one created.
+    /// How long a topic may be unknown before it counts as missing. The metadata of one node may not yet include a
+    /// topic that was created through another node.
     pub unknown_topic_patience: Duration,
-    /// The first wait between two tries; each further one is twice as long.
+    /// The first wait between two attempts; each further wait is twice as long.
     pub backoff_min: Duration,
-    /// The longest wait between two tries.
+    /// The longest wait between two attempts.
     pub backoff_max: Duration,
-    /// Called with each error after which a call is tried again.
+    /// Called with each error that leads to a retry.
     pub on_retry: fn(&ClientError),
-    /// A client inside a node has the clock of that node.
+    /// The clock for timeouts. A client inside a node uses that node's clock.
     pub clock: Clock,
 }
 
 impl Default for ClientOptions {
-    /// 30 s of patience, 1 s for unknown topics, waits of 50 ms to 1 s.
+    /// Retries for 30 s (1 s for unknown topics), with waits from 50 ms to 1 s.
     fn default() -> Self {
         Self {
             connection: ConnectionOptions::default(),
@@ -120,9 +120,9 @@ impl Default for ClientOptions {
 /// What to do about a topic that does not exist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum IfMissing {
-    /// Say so.
+    /// Returns an error.
     Fail,
-    /// Let the server create it, if it is set up to do that.
+    /// Lets the server create the topic, if automatic topic creation is enabled.
     Create,
 }
 
@@ -137,38 +137,39 @@ struct Inner {
     pool: Pool,
     clock: Clock,
     cluster: Mutex<Arc<Cluster>>,
-    /// How often an answer turned out not to hold.
+    /// How often the client has switched to another node after a failure or stale metadata. It rotates the order of
+    /// [`Client::candidates`].
     doubts: AtomicUsize,
 }
 
 /// The cluster after a Metadata request, and the topics that failed in it.
 type Refreshed = (Arc<Cluster>, Vec<(String, ErrorCode)>);
 
-/// Where a partition is led.
+/// A partition's leader.
 #[derive(Clone, Debug)]
 pub struct Leader {
     /// The leader's `host:port`.
     pub addr: String,
-    /// Its epoch, where the server says it.
+    /// The leader epoch, if the server reports it.
     pub epoch: Option<LeaderEpoch>,
-    /// The topic's id, where the server knows ids.
+    /// The topic's id, if the server supports topic ids.
     pub topic_id: Option<TopicId>,
 }
 
 impl Cluster {
-    /// Where a partition is led, as far as this metadata says.
+    /// Returns a partition's leader according to this metadata.
     pub fn leader(&self, topic: &str, partition: PartitionId) -> Result<Leader, ClientError> {
         find_leader(self, topic, partition)
     }
 }
 
 impl Client {
-    /// Reaches the cluster through the first of these `host:port` that answers.
+    /// Connects to the cluster through the first `host:port` in `bootstrap` that responds.
     pub async fn connect(bootstrap: &[String]) -> Result<Self, ClientError> {
         Self::connect_with(bootstrap, ClientOptions::default()).await
     }
 
-    /// As [`Self::connect`], with options. Every address is tried once.
+    /// Like [`Self::connect`], but with options. Every address is tried once.
     pub fn connect_with(
         bootstrap: &[String],
         mut options: ClientOptions,
@@ -188,13 +189,14 @@ impl Client {
         })
     }
 
-    /// A client of the same cluster whose requests do not wait behind this one's.
+    /// Returns a client of the same cluster with its own connections, so that its requests do not queue behind this
+    /// client's requests.
     #[must_use]
     pub fn with_own_connections(&self) -> Self {
         self.with_client_id(&self.options().connection.client_id)
     }
 
-    /// The same under another client id.
+    /// Returns a client of the same cluster with its own connections and another client id.
     #[must_use]
     pub fn with_client_id(&self, client_id: &str) -> Self {
         let mut options = self.options().clone();
@@ -202,7 +204,7 @@ impl Client {
         self.with_options(options)
     }
 
-    /// The same under another login.
+    /// Returns a client of the same cluster with its own connections and other SASL credentials.
     #[must_use]
     pub fn with_login(&self, login: Sasl) -> Self {
         let mut options = self.options().clone();
@@ -221,7 +223,8 @@ impl Client {
         }))
     }
 
-    /// Asks any node about these topics, once. Those that fail are absent from the cluster, and listed beside it.
+    /// Sends one Metadata request for these topics to any node. Topics that fail are left out of the returned cluster
+    /// and listed separately.
     pub fn metadata<'a>(
         &'a self,
         topics: &'a [&'a str],
@@ -229,12 +232,12 @@ impl Client {
         self.ask_metadata(Some(topics), IfMissing::Fail)
     }
 
-    /// What is known about the cluster, without asking.
+    /// Returns the cached metadata without sending a request.
     pub fn cluster(&self) -> Arc<Cluster> {
         Arc::clone(&self.cache())
     }
 
-    /// Asks about all topics.
+    /// Fetches the metadata of all topics.
     pub fn all_topics(&self) -> BoxFuture<'_, Result<BTreeMap<String, Topic>, ClientError>> {
         Box::pin(async move {
             let mut retry = self.retry();
@@ -247,7 +250,7 @@ impl Client {
         })
     }
 
-    /// Asks about one topic.
+    /// Fetches the metadata of one topic.
     pub fn topic<'a>(
         &'a self,
         name: &'a str,
@@ -255,7 +258,7 @@ impl Client {
     ) -> BoxFuture<'a, Result<Topic, ClientError>> {
         Box::pin(async move {
             let mut retry = self.retry();
-            // A topic that is being created has a while longer.
+            // A topic that is being auto-created gets more time to appear.
             let patience = match missing {
                 IfMissing::Fail => self.options().unknown_topic_patience,
                 IfMissing::Create => self.options().unknown_topic_patience * 5,
@@ -267,7 +270,8 @@ impl Client {
                         Some(topic) => return Ok(topic.clone()),
                         None => {
                             let error = ClientError::UnknownTopic(name.to_owned());
-                            // How long that was tried is of no interest.
+                            // The caller gets the underlying error, because the duration of the retries is irrelevant
+                            // here.
                             unknown
                                 .again(error)
                                 .await
@@ -280,7 +284,7 @@ impl Client {
         })
     }
 
-    /// Whether a topic exists now: one request, which never creates it.
+    /// Whether a topic exists now. Sends one request, which never creates the topic.
     pub fn has_topic<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<bool, ClientError>> {
         Box::pin(async move {
             let cluster = self.refresh(Some(&[name]), IfMissing::Fail).await?;
@@ -288,12 +292,12 @@ impl Client {
         })
     }
 
-    /// The options that it was made with.
+    /// The options that the client was created with.
     pub fn options(&self) -> &ClientOptions {
         &self.0.options
     }
 
-    /// The clock of its timeouts.
+    /// The clock that the client uses for timeouts.
     pub fn clock(&self) -> &Clock {
         &self.0.clock
     }
@@ -306,12 +310,13 @@ impl Client {
         }
     }
 
-    /// Starts an operation that is repeated within this client's patience.
+    /// Starts the retry state of one operation, with this client's backoff and retry timeout.
     pub fn retry(&self) -> Retry {
         Retry::new(self.clock(), self.backoff(), self.options().patience)
     }
 
-    /// The timeout that requests carry to the server: it answers before we give up.
+    /// The timeout that requests carry to the server. It is shorter than the client's own timeout, so that the server
+    /// responds before the client gives up.
     pub(crate) fn server_timeout_ms(&self) -> i32 {
         let timeout = self.options().connection.request_timeout * 4 / 5;
         i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
@@ -321,25 +326,25 @@ impl Client {
         self.0.cluster.lock()
     }
 
-    /// The next look-up of this topic asks the cluster.
+    /// Removes a topic from the metadata cache, so that the next look-up sends a request.
     pub(crate) fn forget(&self, topic: &str) {
         Arc::make_mut(&mut self.cache()).topics.remove(topic);
     }
 
-    /// Marks a topic's metadata as stale. The next look-up goes to another node, because the last
-    /// one may be cut off from the cluster.
+    /// Marks a topic's metadata as stale. The next look-up goes to another node, because the last node may be cut off
+    /// from the cluster.
     pub fn doubt(&self, topic: &str) {
         self.forget(topic);
         self.prefer_another_node();
     }
 
-    /// The next request that any node can serve goes to another one.
+    /// Switches to another node for the next request that any node can serve.
     pub fn prefer_another_node(&self) {
         self.0.doubts.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// One question about some topics, or all of them, to any node. Topics that do not exist are
-    /// absent from the result; other trouble with a topic is an error.
+    /// Sends one Metadata request for `topics` (`None` for all) to any node. Topics that do not exist are left out of
+    /// the result; any other error for a requested topic fails the call.
     fn refresh<'a>(
         &'a self,
         topics: Option<&'a [&'a str]>,
@@ -384,7 +389,7 @@ impl Client {
         })
     }
 
-    /// Where a partition is led: from memory, else one question.
+    /// Returns a partition's leader from the cache, or else from one Metadata request.
     pub(crate) async fn leader(
         &self,
         topic: &str,
@@ -398,7 +403,7 @@ impl Client {
         find_leader(&cluster, topic, partition)
     }
 
-    /// Asks any node, trying each once; who did not answer is asked last the next time.
+    /// Sends a request to any node, trying each node once. A node that did not respond is tried last the next time.
     pub(crate) async fn ask_any<R: Request + 'static>(
         &self,
         request: &R,
@@ -407,7 +412,8 @@ impl Client {
         for addr in self.candidates() {
             let connection = match self.connection_to_any(&addr).await {
                 Ok(connection) => connection,
-                // Other nodes have the same settings, and each attempt counts as a failed login.
+                // No other node is tried, because all nodes have the same settings and each attempt counts as a failed
+                // login.
                 Err(error @ ClientError::Security { .. }) => return Err(error),
                 Err(error) => {
                     self.0.doubts.fetch_add(1, Ordering::Relaxed);
@@ -416,7 +422,8 @@ impl Client {
                 }
             };
             match connection.ask(request).await {
-                // It may have been carried out: whether to ask another is for the caller to say.
+                // The next node is tried, although the request may already have been executed. The caller must tolerate
+                // a repeated request.
                 Err(
                     error @ (ClientError::Closed { .. }
                     | ClientError::NotKafka { .. }
@@ -436,7 +443,7 @@ impl Client {
         self.0.pool.get(addr).await
     }
 
-    /// As [`Self::connection`], but a bootstrap address may lead to any node of the cluster.
+    /// Like [`Self::connection`], but a bootstrap address may lead to any node of the cluster.
     pub(crate) async fn connection_to_any(&self, addr: &str) -> Result<Connection, ClientError> {
         self.0
             .pool
@@ -444,8 +451,8 @@ impl Client {
             .await
     }
 
-    /// The addresses we were started with, since somebody chose them, then the nodes known; after a doubt
-    /// it is another's turn.
+    /// Returns the addresses to try: first the bootstrap addresses, because the user chose them, and then the known
+    /// nodes. The list is rotated by one after each failure or stale response.
     pub fn candidates(&self) -> Vec<String> {
         let cluster = self.cluster();
         let mut addresses: Vec<String> = Vec::new();
@@ -467,8 +474,7 @@ impl Client {
     }
 }
 
-/// The later error, unless it only says that a node is down and the earlier one came from a node that
-/// is running.
+/// Returns the later error, unless it only shows that a node is down while the earlier error came from a running node.
 fn more_specific(earlier: ClientError, later: ClientError) -> ClientError {
     let is_refused = |error: &ClientError| matches!(error, ClientError::Connect { kind, .. } if *kind == ErrorKind::ConnectionRefused);
     let is_running = match &earlier {
@@ -480,7 +486,7 @@ fn more_specific(earlier: ClientError, later: ClientError) -> ClientError {
             ClientError::Closed { .. } | ClientError::NotKafka { .. }
         ),
     };
-    // One wrong address must not end the retries at the others.
+    // One wrong address must not stop the retries at the other addresses.
     let is_retried = earlier.is_retriable() && matches!(later, ClientError::WrongBroker { .. });
     match is_retried || (is_running && is_refused(&later)) {
         true => earlier,

@@ -1,12 +1,12 @@
-//! One connection to one node: requests out, answers matched by correlation id.
+//! One connection to one node. It sends requests and matches the responses by correlation id.
 //!
 //! ```text
 //! send ─► pending[id] ─► queue ─► writer ─► socket ─► reader ─► pending[id].take() ─► future
 //! ```
-//! Requests leave in the order of the calls to `send`; answers may come in any order. A request
-//! without an answer in time closes the connection, and then everything pending fails: nobody is
-//! left waiting. Keeps I14: a frame larger than allowed is refused by its size, before it is read.
-//! Absent: reconnecting (the pool does that) and waiting for `throttle_time_ms` (the server mutes).
+//! Requests are written in the order of the calls to `send`; responses may arrive in any order. A request
+//! timeout closes the connection and fails all pending requests, so no caller is left waiting.
+//! Keeps I14: an oversized frame is refused based on its size prefix, before it is read.
+//! Absent: reconnecting (the pool does that) and waiting for `throttle_time_ms` (the server mutes the connection).
 
 mod diagnosis;
 mod identity;
@@ -41,27 +41,29 @@ pub use transport::{Transport, address_of, node_at, node_transport};
 use versions::Ranges;
 pub(crate) use versions::request as api_versions_request;
 
-/// How a connection behaves.
+/// The options of a connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionOptions {
-    /// What the server's logs call this client.
+    /// The `client.id`, which identifies this client in the server's logs.
     pub client_id: String,
     /// How long connecting may take.
     pub connect_timeout: Duration,
-    /// How long an answer may take.
+    /// How long a response may take.
     pub request_timeout: Duration,
-    /// The largest answer, in bytes.
+    /// The maximum size of a response, in bytes.
     pub frame_max: usize,
     /// TLS and the SASL login.
     pub security: Security,
-    /// Carries the requests in place of a socket; `security` then has no effect.
+    /// A transport that carries the requests instead of a socket. If it is set, `security` has no effect.
     pub transport: Option<Arc<dyn Transport>>,
-    /// Whom each address must lead to. A client fills it in, so its options also check connections that others open.
+    /// The cluster and node that each address must lead to. A client fills this in, so that connections which other
+    /// code opens with the client's options are checked too.
     pub identities: Identities,
 }
 
 impl Default for ConnectionOptions {
-    /// `chronik`, 10 s, 30 s, 128 MiB and plaintext.
+    /// The client id `chronik`, a connect timeout of 10 s, a request timeout of 30 s, responses of up to 128 MiB, and
+    /// plaintext.
     fn default() -> Self {
         Self {
             client_id: "chronik".into(),
@@ -75,7 +77,7 @@ impl Default for ConnectionOptions {
     }
 }
 
-/// A connection. Cheap to clone; it closes when the last clone and the last answer are gone.
+/// A connection. Cheap to clone; it closes when the last clone and the last response future are dropped.
 #[derive(Clone, Debug)]
 pub struct Connection(Arc<Inner>);
 
@@ -83,7 +85,7 @@ pub struct Connection(Arc<Inner>);
 struct Inner {
     shared: Arc<Shared>,
     task: JoinHandle<()>,
-    /// Re-authenticates, if the SASL session has an end.
+    /// The task that re-authenticates, if the SASL session expires.
     renewal: OnceLock<JoinHandle<()>>,
 }
 
@@ -94,7 +96,7 @@ impl Drop for Inner {
     }
 }
 
-/// What callers share with the task that reads and writes.
+/// The state that callers share with the task that reads and writes.
 #[derive(Debug)]
 struct Shared {
     addr: String,
@@ -103,7 +105,7 @@ struct Shared {
     state: Mutex<State>,
 }
 
-/// Not generic, so that it is compiled once and not for every API.
+/// The future of an undecoded response. It is not generic, so that its code is compiled once and not for every API.
 type RawResponse = BoxFuture<'static, Result<Bytes, ClientError>>;
 
 type Answer = oneshot::Sender<Result<Bytes, ClientError>>;
@@ -112,9 +114,9 @@ type Answer = oneshot::Sender<Result<Bytes, ClientError>>;
 struct State {
     next_id: i32,
     pending: BTreeMap<i32, Answer>,
-    /// `None` once the connection has failed.
+    /// The writer's queue; `None` once the connection has failed.
     outgoing: Option<mpsc::UnboundedSender<Rope>>,
-    /// During re-authentication: the requests that wait for its end.
+    /// The requests that are held back until a re-authentication ends; `None` if no re-authentication is running.
     held: Option<Vec<Rope>>,
     failure: Option<ClientError>,
     ranges: Option<Arc<Ranges>>,
@@ -140,7 +142,8 @@ impl Connection {
         Self::establish(addr, options, true)
     }
 
-    /// Unless it `is_for_node`, any node of the cluster will do.
+    /// Connects, logs in and verifies the broker's identity. If `is_for_node` is false, any node of the cluster is
+    /// accepted.
     pub(crate) fn establish(
         addr: &str,
         options: ConnectionOptions,
@@ -207,7 +210,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Speaks over any stream, without TLS or a login; `addr` is only for messages.
+    /// Creates a connection over any stream, without TLS or a login. `addr` is used only in messages.
     pub fn over<S>(addr: &str, options: ConnectionOptions, stream: S) -> Self
     where
         S: AsyncRead + AsyncWrite + Send + 'static,
@@ -271,18 +274,18 @@ impl Connection {
         }))
     }
 
-    /// The node's address as it was given.
+    /// The node's address, as it was passed in.
     pub fn addr(&self) -> &str {
         &self.0.shared.addr
     }
 
-    /// Whether it has ended: every further call fails.
+    /// Whether the connection has closed, so that every further call fails.
     pub fn is_closed(&self) -> bool {
         self.0.shared.lock().failure.is_some()
     }
 
-    /// Sends a request now; the future gives its answer. Several may be under way. Dropping the
-    /// future only ignores the answer.
+    /// Sends a request immediately, and returns a future of its response. Several requests may be in flight. Dropping
+    /// the future only discards the response.
     pub fn send<R: Request + 'static>(
         &self,
         request: &R,
@@ -296,7 +299,7 @@ impl Connection {
         }
     }
 
-    /// As [`Self::send`], and waits for the answer.
+    /// Like [`Self::send`], but waits for the response.
     pub async fn call<R: Request + 'static>(
         &self,
         request: &R,
@@ -305,12 +308,12 @@ impl Connection {
         self.send(request, version).await
     }
 
-    /// Sends a request that has no answer: a produce with acks=0.
+    /// Sends a request that has no response, which is a Produce request with `acks=0`.
     pub fn send_oneway<R: Request>(&self, request: &R, version: i16) -> Result<(), ClientError> {
         self.0.shared.enqueue(request, version, None)
     }
 
-    /// The bytes of the response, the header included.
+    /// Sends a request, and returns the bytes of its response including the header.
     fn send_raw<R: Request>(&self, request: &R, version: i16) -> RawResponse {
         self.keep_open_for(self.0.shared.send(request, version))
     }
@@ -324,7 +327,7 @@ impl Connection {
         })
     }
 
-    /// Asks which versions the node speaks, and remembers them for [`Self::pick`].
+    /// Fetches the API versions that the node supports, and stores them for [`Self::pick`].
     pub fn negotiate(&self) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
             let ranges = versions::ask(self, None).await?;
@@ -333,7 +336,7 @@ impl Connection {
         })
     }
 
-    /// Negotiates, unless that is done.
+    /// Negotiates the API versions, unless that has already been done.
     pub(crate) async fn ensure_versions(&self) -> Result<(), ClientError> {
         let is_known = self.0.shared.lock().ranges.is_some();
         if is_known {
@@ -343,12 +346,12 @@ impl Connection {
         }
     }
 
-    /// The highest version of an API that both sides speak. [`Self::negotiate`] comes first.
+    /// The highest version of an API that both sides support. [`Self::negotiate`] must be called first.
     pub fn pick(&self, api: ApiKey) -> Result<i16, ClientError> {
         self.pick_at_most(api, i16::MAX)
     }
 
-    /// As [`Self::pick`], not above `max`.
+    /// Like [`Self::pick`], but returns at most `max`.
     pub fn pick_at_most(&self, api: ApiKey, max: i16) -> Result<i16, ClientError> {
         let ranges = self.0.shared.lock().ranges.clone();
         let offered = ranges.and_then(|ranges| ranges.of(api));
@@ -359,7 +362,7 @@ impl Connection {
         })
     }
 
-    /// Calls in the highest common version.
+    /// Sends a request in the highest version that both sides support, and waits for the response.
     pub async fn ask<R: Request + 'static>(&self, request: &R) -> Result<R::Response, ClientError> {
         let version = self.pick(R::KEY)?;
         self.send(request, version).await
@@ -414,12 +417,12 @@ impl Shared {
             held.push(frame);
             return Ok(());
         }
-        // The other end lives until `outgoing` is taken.
+        // The result is ignored, because the queue's receiver lives until `outgoing` is taken.
         let _ = state.outgoing.as_ref().map(|queue| queue.send(frame));
         Ok(())
     }
 
-    /// Sends a request now; the future gives the bytes of its response.
+    /// Sends a request immediately, and returns a future of the bytes of its response.
     fn send<R: Request>(self: &Arc<Self>, request: &R, version: i16) -> RawResponse {
         let (sender, receiver) = oneshot::channel();
         let sent = self.enqueue(request, version, Some(sender));
@@ -436,7 +439,7 @@ impl Shared {
         Box::pin(async move {
             match answer?.await {
                 Ok(Ok(result)) => result,
-                // Only a runtime that shuts down drops a sender silently.
+                // A sender is dropped without a result only when the runtime shuts down.
                 Ok(Err(_)) => Err(shared.closed("the client is shutting down".into())),
                 Err(_) => {
                     shared.close(format!("a {api} request timed out"));
@@ -447,7 +450,7 @@ impl Shared {
         })
     }
 
-    /// Holds back all requests but those of SASL until [`Self::release`].
+    /// Holds back all requests except SASL requests until [`Self::release`].
     fn hold(&self) {
         self.lock().held = Some(Vec::new());
     }
@@ -464,7 +467,7 @@ impl Shared {
         ClientError::Security { addr, error }
     }
 
-    /// Whoever waits for the answer with this id.
+    /// Removes and returns the sender of the pending request with this correlation id.
     fn take(&self, id: i32) -> Option<Answer> {
         self.lock().pending.remove(&id)
     }
@@ -484,7 +487,7 @@ impl Shared {
     fn fail(&self, error: &ClientError) {
         let pending = {
             let mut state = self.lock();
-            // Without a queue the writer ends, and the task and the socket with it.
+            // Dropping the queue stops the writer, which ends the task and closes the socket.
             state.outgoing = None;
             state.held = None;
             state.failure.get_or_insert_with(|| error.clone());

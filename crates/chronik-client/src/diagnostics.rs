@@ -1,4 +1,5 @@
-//! What the nodes know about findings, clients and events, put together. Kafka and earlier releases know none of it.
+//! Collects and merges the findings, clients and events that the nodes report. Apache Kafka and earlier Chronik
+//! releases report none of these.
 
 mod group;
 
@@ -24,30 +25,30 @@ use crate::{Client, ClientError, address_of};
 
 /// The reason in [`Unavailable`] for a server without these APIs.
 pub const UNSUPPORTED: &str = "it is Kafka, or a release of Chronik without findings";
-/// A node gives a receiver 10 s.
+/// The timeout for a test alert. It is longer than the 10 s that a node waits for an alert receiver.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The findings that nodes make themselves, and the state of alerts.
+/// The findings that the nodes detect themselves, and the state of alerts.
 #[derive(Clone, Debug, Default)]
 pub struct Reported {
-    /// The worst first.
+    /// The findings, most severe first.
     pub findings: Vec<Finding>,
-    /// Of the group that was asked for.
+    /// The record losses of the requested group.
     pub losses: Vec<Loss>,
-    /// Of all open findings, also those of the status.
+    /// The alert state of all open findings, including the findings of the cluster status.
     pub alerts: Vec<AlertStatus>,
-    /// Those in force.
+    /// The active mutes.
     pub mutes: Vec<Mute>,
     /// The nodes that have responded, and whether each has `chronik.alerts.url`.
     pub has_url: BTreeMap<NodeId, bool>,
-    /// Those that have run for long enough to have found everything.
+    /// The nodes that have been running long enough for their findings to be complete.
     pub warm_nodes: BTreeSet<NodeId>,
-    /// The other unfenced nodes.
+    /// The unfenced nodes that did not provide a report.
     pub unavailable: Unavailable,
 }
 
 impl Reported {
-    /// What the nodes remember about a finding.
+    /// The alert state that the nodes keep for a finding.
     pub fn alert_of(&self, finding: &Finding) -> Option<&AlertStatus> {
         self.alerts
             .iter()
@@ -58,45 +59,46 @@ impl Reported {
 /// The clients of all nodes. The fields are keys of JSON output.
 #[derive(Debug, Default, Serialize)]
 pub struct ClientList {
-    /// The connected ones first.
+    /// The clients, connected ones first.
     pub items: Vec<ClientUse>,
-    /// The most that a node has left out.
+    /// The largest number of clients that any node left out.
     pub left_out: usize,
-    /// For how long all nodes that responded remember their clients; `None` if none did.
+    /// The period that the client history of every responding node covers; `None` if no node responded.
     pub watched_ms: Option<u64>,
-    /// Without Describe on the cluster, a user sees only its own clients.
+    /// Whether the list is limited to the user's own clients, because the user lacks the Describe permission on the
+    /// cluster.
     pub only_own: bool,
-    /// Their clients are missing.
+    /// The nodes whose clients are missing from the list.
     pub unavailable: Unavailable,
 }
 
 /// The events of all nodes. The fields are keys of JSON output.
 #[derive(Debug, Default, Serialize)]
 pub struct EventList {
-    /// The oldest first.
+    /// The events, oldest first.
     pub items: Vec<NodeEvent>,
-    /// The kinds of which a node has dropped events in that time.
+    /// The kinds of events that some node has dropped within the requested period.
     pub incomplete: BTreeSet<String>,
     /// The number of events that the user may not see.
     pub hidden: usize,
     /// The nodes that have responded.
     pub nodes: Vec<i32>,
-    /// Their events are missing.
+    /// The nodes whose events are missing from the list.
     pub unavailable: Unavailable,
 }
 
 /// A line of one node's log.
 #[derive(Debug, Serialize)]
 pub struct NodeEvent {
-    /// Its id.
+    /// The node's id.
     pub node: i32,
-    /// The line.
+    /// The logged event.
     #[serde(flatten)]
     pub event: Event,
 }
 
 impl Client {
-    /// The findings about one group, or all.
+    /// Returns the findings about one group, or all findings if `group` is `None`.
     pub async fn findings(&self, group: Option<&str>) -> Reported {
         let nodes = self.cluster().brokers.keys().copied().collect();
         self.findings_of(nodes, group).await
@@ -132,7 +134,7 @@ impl Client {
         all
     }
 
-    /// The clients that have used any of these topics, or all.
+    /// Returns the clients that have used any of these topics, or all clients if `topics` is `None`.
     pub async fn client_list(&self, topics: Option<&[String]>) -> ClientList {
         const NAMED_MAX: usize = 500;
         let mut list = ClientList::default();
@@ -158,7 +160,7 @@ impl Client {
         list
     }
 
-    /// The events from a time on.
+    /// Returns the events since `since_ms`.
     pub async fn event_list(&self, since_ms: i64) -> EventList {
         let mut list = EventList::default();
         let queries = self
@@ -181,7 +183,8 @@ impl Client {
         list
     }
 
-    /// Has every node carry out a change. Tests run one after the other, because receivers limit their rate.
+    /// Applies a change of the alerts on every node. Test alerts are sent one after the other, because alert receivers
+    /// are rate limited.
     pub async fn alter_alerts(
         &self,
         change: &Change,
@@ -231,7 +234,7 @@ impl Client {
         reports
     }
 
-    /// Names the fenced nodes in `unavailable`.
+    /// Pairs each available node with a clone of `value`, and adds the fenced nodes to `unavailable`.
     async fn for_each_node<T: Clone>(
         &self,
         value: T,

@@ -1,5 +1,5 @@
-//! Requests that go to all nodes at once. A node that does not respond in time is named in the result, and hides nothing
-//! that the others know.
+//! Requests that are sent to all nodes concurrently. A node that does not respond in time is listed in the result, and
+//! does not affect the responses of the other nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 use crate::lag::NamedPartition;
 use crate::{Client, ClientError, Connection, Partition, Topic, address_of, node_at};
 
-/// How long a list waits for one node.
+/// How long a listing waits for each node.
 pub const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// By their names.
+/// Topics by name.
 pub type Topics = BTreeMap<String, Topic>;
 
 /// A position that ListOffsets finds.
@@ -41,18 +41,19 @@ pub enum Position {
 #[derive(Clone, Default, Debug)]
 pub struct Unavailable(BTreeMap<NodeId, String>);
 
-/// The bytes of a replica.
+/// The size of a replica in bytes.
 #[derive(Clone, Copy)]
 pub struct Size {
     pub local: i64,
-    /// In the store; only the leader of a tiered partition knows it.
+    /// The bytes in the store. Only the leader of a tiered partition reports them.
     pub remote: Option<i64>,
 }
 
 pub type Sizes = BTreeMap<NamedPartition, BTreeMap<NodeId, Size>>;
 
 impl Client {
-    /// Sends each node its request, on a connection of its own, so that none waits behind one that has timed out.
+    /// Sends each node its request on a new connection, so that no request queues behind an earlier request that has
+    /// timed out.
     pub async fn ask_each<R: Request + 'static>(
         &self,
         requests: Vec<(NodeId, R)>,
@@ -90,7 +91,7 @@ impl Client {
         responses
     }
 
-    /// A position in every partition of some topics. A partition without a working leader is left out.
+    /// Looks up a position in every partition of these topics. A partition without a working leader is left out.
     pub async fn offsets_of_all(
         &self,
         topics: &Topics,
@@ -104,7 +105,7 @@ impl Client {
         found.map(|(key, found)| (key, found.offset)).collect()
     }
 
-    /// As [`Self::offsets_of_all`], with the records' timestamps.
+    /// Like [`Self::offsets_of_all`], but includes the records' timestamps.
     pub async fn find_in_all(
         &self,
         topics: &Topics,
@@ -126,7 +127,8 @@ impl Client {
         offsets
     }
 
-    /// The sizes of the replicas of some topics or of all. It needs Describe on the cluster.
+    /// Returns the replica sizes of these topics, or of all topics if `topics` is `None`. Requires the Describe
+    /// permission on the cluster.
     pub async fn replica_sizes(
         &self,
         topics: Option<Vec<DescribableLogDirTopic>>,

@@ -1,8 +1,8 @@
-//! Everything that can go wrong between a client and a cluster, with the facts.
+//! The errors that can occur between a client and a cluster, with their details.
 //!
-//! An error knows whether trying again can help ([`ClientError::is_retriable`]) and whether the
-//! request may have been carried out all the same ([`ClientError::outcome_unknown`]), which a
-//! checker has to know. Absent: what to tell a person to do about it; the command line says that.
+//! An error reports whether a retry can help ([`ClientError::is_retriable`]) and whether the request may have been
+//! executed anyway ([`ClientError::outcome_unknown`]), which a correctness checker needs to know. Absent: advice for
+//! the user, which the CLI adds.
 
 use std::fmt;
 use std::io;
@@ -17,15 +17,15 @@ use crate::SecurityError;
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ClientError {
-    /// The options contradict each other, in words.
+    /// The options are invalid or contradict each other, as the text explains.
     Options(&'static str),
     /// No connection could be made.
     Connect {
-        /// Where to.
+        /// The address that the client tried to connect to.
         addr: String,
-        /// The system's classification.
+        /// The kind of the I/O error.
         kind: io::ErrorKind,
-        /// The system's words.
+        /// The message of the I/O error.
         message: String,
     },
     /// TLS or the login failed because of the settings of one side.
@@ -35,22 +35,22 @@ pub enum ClientError {
         /// The mismatch.
         error: SecurityError,
     },
-    /// The address leads to another broker than the one that it is meant for.
+    /// The address leads to a different broker than expected.
     WrongBroker {
         /// The address.
         addr: String,
-        /// The node that advertises it, if any.
+        /// The node that advertises the address, if any.
         node: Option<NodeId>,
         /// The id of the client's cluster.
         cluster: String,
-        /// That of the broker's cluster, if it is known.
+        /// The id of the broker's cluster, if it is known.
         found: Option<String>,
     },
-    /// The connection ended before the answer.
+    /// The connection closed before the response arrived.
     Closed {
-        /// Whose.
+        /// The broker's address.
         addr: String,
-        /// Why, in words.
+        /// A human-readable reason.
         reason: String,
     },
     /// The first response is text, so the port belongs to another protocol.
@@ -60,56 +60,56 @@ pub enum ClientError {
         /// Whether that protocol is HTTP.
         is_http: bool,
     },
-    /// No answer in time. The connection was closed, as a late answer would be nobody's.
+    /// No response arrived in time. The connection was closed, because no caller would be waiting for a late response.
     TimedOut {
-        /// Who was asked.
+        /// The broker's address.
         addr: String,
-        /// What was asked.
+        /// The API of the request.
         api: ApiKey,
-        /// For how long.
+        /// How long the client waited.
         after: Duration,
     },
-    /// There is no version of an API that both sides speak.
+    /// The client and the broker support no common version of an API.
     Version {
-        /// The other side.
+        /// The broker's address.
         addr: String,
         /// The API.
         api: ApiKey,
-        /// What the other side offers; `None` if it does not have the API.
+        /// The versions that the broker supports; `None` if it does not have the API.
         offered: Option<RangeInclusive<i16>>,
     },
-    /// The request cannot be said in the version chosen.
+    /// The request cannot be encoded in the chosen version.
     Encode {
         /// The API.
         api: ApiKey,
-        /// What does not fit.
+        /// The encoding error.
         error: EncodeError,
     },
-    /// The answer cannot be read.
+    /// The response cannot be decoded.
     Malformed {
-        /// Who answered.
+        /// The broker's address.
         addr: String,
         /// The API.
         api: ApiKey,
-        /// How.
+        /// The decoding error.
         error: DecodeError,
     },
-    /// The answer does not speak about what was asked.
+    /// The response lacks an item that was requested.
     Incomplete {
         /// The API.
         api: ApiKey,
-        /// What was asked about.
+        /// The missing item.
         subject: String,
     },
-    /// The server refused.
+    /// The server responded with an error code.
     Refused {
         /// The API.
         api: ApiKey,
-        /// About what: a topic, a partition; empty for the request as a whole.
+        /// The item that failed, such as a topic or a partition; empty if the request as a whole failed.
         subject: String,
-        /// The server's code.
+        /// The server's error code.
         code: ErrorCode,
-        /// The server's words.
+        /// The server's error message.
         message: Option<String>,
     },
     /// No node knows the topic.
@@ -130,13 +130,13 @@ pub enum ClientError {
         /// The partition.
         partition: PartitionId,
     },
-    /// A read outside of what the log holds.
+    /// The requested offset is outside the log's range.
     OffsetOutOfRange {
         /// The topic.
         topic: String,
         /// The partition.
         partition: PartitionId,
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
     },
     /// A batch that was read is damaged or larger than allowed.
@@ -145,29 +145,29 @@ pub enum ClientError {
         topic: String,
         /// The partition.
         partition: PartitionId,
-        /// Where the read stood.
+        /// The offset at which the read failed.
         offset: Offset,
-        /// How.
+        /// The problem with the batch.
         error: BatchError,
     },
-    /// Java's consumer and librdkafka would take a response's list of aborted transactions differently.
+    /// The Java consumer and librdkafka would interpret a response's list of aborted transactions differently.
     AbortedList {
         /// The topic.
         topic: String,
         /// The partition.
         partition: PartitionId,
-        /// The first batch that only one of them would skip.
+        /// The offset of the first batch that only one of the two clients would skip.
         offset: Offset,
     },
-    /// Tried again until the time for it was over.
+    /// The call was retried until its retry timeout expired.
     GaveUp {
-        /// For how long.
+        /// How long the call was retried.
         after: Duration,
         /// The last failure.
         last: Box<Self>,
     },
-    /// An earlier record of the same idempotent producer and partition failed, so that this
-    /// one's sequence number can no longer be accepted.
+    /// An earlier record of the same idempotent producer and partition failed, so this record's sequence number can no
+    /// longer be accepted.
     EarlierFailed,
     /// The producer was dropped before the record was sent.
     Stopped,
@@ -187,7 +187,7 @@ impl ClientError {
         }
     }
 
-    /// What failed in the end, without the tries around it.
+    /// The underlying error, without any `GaveUp` wrappers.
     pub fn root(&self) -> &Self {
         match self {
             Self::GaveUp { last, .. } => last.root(),
@@ -195,7 +195,7 @@ impl ClientError {
         }
     }
 
-    /// The server's code, if it was the server that refused.
+    /// The server's error code, if the error came from the server.
     pub fn code(&self) -> Option<ErrorCode> {
         match self.root() {
             Self::Refused { code, .. } => Some(*code),
@@ -214,7 +214,7 @@ impl ClientError {
             | Self::UnknownTopic(_)
             | Self::NoLeader { .. } => true,
             Self::Refused { code, .. } => code.is_retriable(),
-            // Within a cluster, addresses change hands.
+            // A wrong node of the same cluster is retriable, because an address can pass from one node to another.
             Self::WrongBroker { cluster, found, .. } => {
                 found.as_ref().is_none_or(|found| found == cluster)
             }
@@ -233,14 +233,14 @@ impl ClientError {
         }
     }
 
-    /// Whether the server may have done what was asked although no success was reported.
+    /// Whether the server may have executed the request although it reported no success.
     pub fn outcome_unknown(&self) -> bool {
         match self {
             Self::Closed { .. }
             | Self::TimedOut { .. }
             | Self::Malformed { .. }
             | Self::Incomplete { .. } => true,
-            // A leader that steps down after the append answers with the first of these.
+            // A leader that steps down after the append responds with NOT_LEADER_OR_FOLLOWER.
             Self::Refused { code, .. } => matches!(
                 code,
                 ErrorCode::NotLeaderOrFollower

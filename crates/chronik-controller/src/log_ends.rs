@@ -1,10 +1,11 @@
-//! Where the replicas of offline partitions end, so that an unclean election keeps the most records.
+//! The log ends of the replicas of offline partitions. An unclean election compares them in order to keep the most
+//! records.
 //!
 //! ```text
 //! replica: topic id, partition i32, node i32
 //! log end: is usable bool, last epoch option i32, offset i64
 //! ```
-//! The nodes report them for each election. They are not part of the metadata log.
+//! The nodes report their log ends for each election. The log ends are not part of the metadata log.
 
 pub(crate) mod choice;
 
@@ -28,11 +29,11 @@ pub struct LogEnd {
     pub offset: Offset,
 }
 
-/// The ends that the nodes have reported.
+/// The log ends that the nodes have reported.
 pub type LogEnds = BTreeMap<(TopicId, PartitionId, NodeId), LogEnd>;
 
 impl LogEnd {
-    /// Appends its bytes.
+    /// Appends the encoded log end to `w`.
     pub fn write(self, w: &mut Writer) {
         w.bool(self.is_usable);
         w.option(self.last_epoch, |w, epoch| w.i32(epoch.get()));
@@ -49,8 +50,8 @@ impl LogEnd {
     }
 }
 
-/// The node whose log reaches furthest; of equal ones the first. A log without an epoch has no records, but
-/// all below its end were deleted, so it wins against a log that ends earlier.
+/// Returns the node with the longest log, or the first such node if there is a tie. A log without a leader epoch is
+/// empty because all records below its end offset were deleted, so it still wins against a log that ends earlier.
 pub(crate) fn longest(ends: &[(NodeId, LogEnd)]) -> Option<NodeId> {
     let best = |has_epoch: bool| {
         let ends = ends.iter();
@@ -80,7 +81,8 @@ pub(crate) fn read(r: &mut Reader<'_>) -> Result<LogEnds, DecodeError> {
 }
 
 impl MetadataImage {
-    /// For each node, the logs whose ends an unclean election of these partitions, or of all, compares.
+    /// Returns, for each node, the logs whose ends an unclean election compares. `topics` selects the partitions;
+    /// `None` selects all.
     #[must_use]
     pub fn logs_to_compare(
         &self,
@@ -106,7 +108,7 @@ impl MetadataImage {
         logs
     }
 
-    /// The running replicas of an offline partition.
+    /// Returns the running replicas of an offline partition, or an empty list if the partition has a leader.
     pub(crate) fn rivals(&self, state: &PartitionRegistration) -> Vec<NodeId> {
         let replicas = state
             .replicas

@@ -1,4 +1,4 @@
-//! Cluster operations as requests to the controller, and the plans that it answers with.
+//! Cluster operations, which are requests to the controller, and the plans that the controller returns for them.
 
 mod wire;
 
@@ -11,22 +11,23 @@ use crate::error::ApiError;
 /// An operation, with the disk usage that its plan is based on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operate {
-    /// What to do.
+    /// The operation to perform.
     pub operation: Operation,
-    /// What the nodes reported just before. It may be empty if the operation moves no data.
+    /// The disk usage that the nodes reported just before the request. It may be empty if the operation moves no data.
     pub usage: Usage,
-    /// Whether to plan only.
+    /// Whether to return the plan without applying it.
     pub dry_run: bool,
 }
 
-/// What an operator, or the cluster itself, asks for. Repeating an operation changes nothing.
+/// An operation requested by an operator or by the cluster itself. Operations are idempotent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
-    /// The node is to vote in the metadata quorum.
+    /// Adds the node to the voters of the metadata quorum.
     AddVoter(NodeId),
-    /// The node is not to vote.
+    /// Removes the node from the voters of the metadata quorum.
     RemoveVoter(NodeId),
-    /// The node's own settings list it as a voter. It becomes one unless an operator has decided.
+    /// Adds a node as a voter because its own settings list it as one, unless an operator has already decided whether
+    /// it votes.
     OfferVote(NodeId),
     /// Turns a node's maintenance mode on or off.
     Maintenance(NodeId, bool),
@@ -34,35 +35,35 @@ pub enum Operation {
     Drain(NodeId),
     /// Ends a drain or removal, and cancels its moves.
     Undrain(NodeId),
-    /// Drains a node, takes its vote away and unregisters it.
+    /// Drains a node, removes it from the voters and unregisters it.
     RemoveNode(NodeId),
-    /// As [`Self::RemoveNode`], but a replica that no other node can take is dropped.
+    /// Like [`Self::RemoveNode`], but drops any replica that cannot be placed on another node.
     RemoveNodeAndShrink(NodeId),
-    /// Gives partitions whose replicas are all on lost nodes new, empty replicas.
+    /// Assigns new, empty replicas to the partitions whose replicas are all on lost nodes.
     RecreatePartitions {
         /// The nodes whose data is lost.
         lost: Vec<NodeId>,
-        /// The topics; all if there is none.
+        /// The topics to recreate partitions in. An empty list means all topics.
         topics: Vec<String>,
     },
     /// Plans moves for replicas that are still left on draining nodes.
     ContinueDrains,
-    /// Gives every partition of these topics this number of replicas.
+    /// Sets the replication factor of every partition of each listed topic.
     SetReplicationFactor(Vec<(String, i16)>),
-    /// Gives partitions these replicas.
+    /// Reassigns each listed partition to the given replicas.
     Reassign(Vec<(String, PartitionId, Vec<NodeId>)>),
     /// Evens out replicas, bytes and leaders.
     Rebalance {
         /// Fenced nodes whose replicas move to other nodes where possible.
         dead: Vec<NodeId>,
     },
-    /// Cancels the moves of these partitions; of a whole topic if it has none listed, and all moves
-    /// if there is no topic.
+    /// Cancels the moves of the listed partitions. A topic without partitions means all of its partitions, and an empty
+    /// list means all moves.
     CancelMoves(Vec<(String, Vec<PartitionId>)>),
 }
 
 impl Operation {
-    /// Its name in the log.
+    /// The operation's name in log messages.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -81,7 +82,7 @@ impl Operation {
         }
     }
 
-    /// The node that it is about.
+    /// The node that the operation applies to, if any.
     #[must_use]
     pub const fn node(&self) -> Option<NodeId> {
         match self {
@@ -102,7 +103,8 @@ impl Operation {
         }
     }
 
-    /// The level that the controller must support to read it. Its records need level 2 at most.
+    /// The `chronik.version` level that the controller must support to decode the operation. The resulting records need
+    /// at most level 2.
     #[must_use]
     pub const fn level(&self) -> ChronikVersion {
         match self {
@@ -113,7 +115,7 @@ impl Operation {
         }
     }
 
-    /// Whether it plans moves, and so needs [`Usage`].
+    /// Whether the operation plans moves, and therefore needs [`Usage`].
     #[must_use]
     pub const fn moves_data(&self) -> bool {
         match self {
@@ -138,31 +140,31 @@ impl Operation {
 /// Disk usage as the nodes reported it. It is not part of the metadata log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Usage {
-    /// The disks of the nodes that answered.
+    /// The disks of the nodes that responded.
     pub disks: BTreeMap<NodeId, Disk>,
-    /// The size of each partition in bytes; a missing one is empty.
+    /// The size of each partition in bytes. A partition without an entry counts as empty.
     pub sizes: BTreeMap<(TopicId, PartitionId), u64>,
 }
 
 /// The filesystem of a node's data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Disk {
-    /// Its size in bytes.
+    /// The total size in bytes.
     pub total: u64,
     /// Free bytes above the reserve.
     pub usable: u64,
 }
 
-/// What an operation does, or would do.
+/// The effects of an operation, or the effects that it would have in a dry run.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Plan {
-    /// Why the operation was refused. Nothing was changed then.
+    /// The error, if the operation was refused. In that case nothing was changed.
     pub refusal: Option<ApiError>,
-    /// The moves that it adds, or cancels.
+    /// The moves that the operation adds or cancels.
     pub moves: Vec<Move>,
-    /// Each node before and after; empty if the operation moves no data.
+    /// The load of each node before and after the operation. Empty if the operation moves no data.
     pub nodes: Vec<NodeChange>,
-    /// The partitions that it cannot handle.
+    /// The partitions that the operation cannot handle.
     pub unplaced: Vec<Unplaced>,
 }
 
@@ -173,35 +175,35 @@ pub struct Move {
     pub topic: String,
     /// The partition.
     pub partition: PartitionId,
-    /// Its replicas before.
+    /// The replicas before the move.
     pub from: Vec<NodeId>,
-    /// Its replicas afterwards.
+    /// The replicas after the move.
     pub to: Vec<NodeId>,
-    /// The bytes to replicate: its size for each new replica.
+    /// The bytes to replicate: the partition's size times the number of new replicas.
     pub bytes: u64,
 }
 
-/// What a [`Plan`] means for one node.
+/// The effect of a [`Plan`] on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeChange {
     /// The node.
     pub node: NodeId,
-    /// What it holds now.
+    /// The node's current load.
     pub before: Load,
-    /// What it holds once all moves are complete.
+    /// The node's load once all moves are complete.
     pub after: Load,
-    /// Its disk afterwards, if it reported one.
+    /// The node's disk usage once all moves are complete, if the node reported its disk.
     pub disk_after: Option<Disk>,
 }
 
-/// What a node holds.
+/// The replicas, leaders and bytes on a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Load {
-    /// Partition replicas.
+    /// The number of partition replicas.
     pub replicas: u32,
-    /// Partitions whose preferred leader it is.
+    /// The number of partitions for which the node is the preferred leader.
     pub leaders: u32,
-    /// Bytes of its replicas.
+    /// The total size of the node's replicas in bytes.
     pub bytes: u64,
 }
 
@@ -212,7 +214,7 @@ pub struct Unplaced {
     pub topic: String,
     /// The partition.
     pub partition: PartitionId,
-    /// The cause, for people.
+    /// A human-readable reason.
     pub reason: String,
 }
 
@@ -225,10 +227,10 @@ impl From<ApiError> for Plan {
     }
 }
 
-/// What one step of the planned moves did.
+/// The result of advancing the planned moves by one step.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Advanced {
-    /// Moves that are complete.
+    /// The number of moves that completed.
     pub finished: u32,
     /// Nodes that were unregistered at the end of their removal.
     pub removed: Vec<NodeId>,

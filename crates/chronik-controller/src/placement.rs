@@ -1,8 +1,8 @@
-//! Where replicas of new partitions go: striped over racks and brokers, live ones first.
+//! Places the replicas of new partitions, striped across racks and brokers, with live brokers first.
 //!
-//! The first rack and, in it, the first broker are random; each partition starts one further, so
-//! leaders and replicas are spread evenly. The first replica is always a live broker. One whose disk is
-//! full is used as one that is not live, if there is another.
+//! The first rack and the first broker in it are chosen at random. Each following partition starts one position
+//! further, so that leaders and replicas are spread evenly. The first replica is always on a live broker. A broker
+//! whose disk is full is treated as not live, provided that a healthy live broker exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ pub(crate) struct Candidate<'a> {
     pub(crate) active: bool,
 }
 
-/// The brokers that are known and not draining: registered ones, fenced too, and voters that are not
-/// registered yet.
+/// Returns the known brokers that are not draining: all registered brokers, including fenced ones, and the voters that
+/// have not registered yet.
 pub(crate) fn candidates<'a>(
     image: &'a MetadataImage,
     voters: &BTreeSet<NodeId>,
@@ -48,8 +48,8 @@ pub(crate) fn candidates<'a>(
     candidates
 }
 
-/// Places `partitions` partitions of `replicas` replicas each, which must not be more than there
-/// are candidates; one of these must be active.
+/// Places `partitions` partitions with `replicas` replicas each. `replicas` must not exceed the number of candidates,
+/// and at least one candidate must be active.
 pub(crate) fn place(
     candidates: &[Candidate<'_>],
     partitions: usize,
@@ -68,7 +68,8 @@ pub(crate) fn place(
     (0..partitions)
         .map(|partition| {
             let mut placed = Vec::with_capacity(candidates.len());
-            // A rack is first again after all racks were, and then starts one broker further.
+            // The racks take turns being first. After each full cycle, the placement starts one broker further within
+            // each rack.
             let broker = first_broker + partition / racks.len();
             for class in [0, 1] {
                 for round in 0..candidates.len() {

@@ -21,7 +21,7 @@ use crate::record::{MetadataRecord, PartitionRegistration};
 /// A partition's position in [`Planner::partitions`].
 type Index = usize;
 
-/// The topics whose partitions lose a replica if no node can take it.
+/// The topics whose partitions may drop a replica that cannot be placed on any other node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Shrink {
     NoTopic,
@@ -33,7 +33,7 @@ pub(crate) struct Planner<'a> {
     image: &'a MetadataImage,
     replicas_per_node_max: usize,
     nodes: BTreeMap<NodeId, Node<'a>>,
-    /// Each topic by name, with the positions of its partitions.
+    /// The topics sorted by name, each with the positions of its partitions.
     topics: Vec<(&'a TopicImage, Range<Index>)>,
     partitions: Vec<Partition<'a>>,
     unplaced: Vec<Unplaced>,
@@ -42,15 +42,15 @@ pub(crate) struct Planner<'a> {
 #[derive(Default)]
 struct Node<'a> {
     rack: Option<&'a str>,
-    /// Whether it is active and not draining, so that it may get replicas.
+    /// Whether the node is active and not draining, so that new replicas may be placed on it.
     is_target: bool,
     is_disk_full: bool,
     disk: Option<Disk>,
     before: Load,
     load: Load,
-    /// Bytes of the replicas that it gets and does not have yet.
+    /// The total size of the replicas that are assigned to the node but not replicated to it yet.
     incoming: u64,
-    /// Its replicas by topic position, each by size.
+    /// The node's replicas, grouped by topic position and sorted by size.
     held: BTreeMap<usize, BTreeSet<(u64, Index)>>,
 }
 
@@ -60,7 +60,7 @@ struct Partition<'a> {
     id: PartitionId,
     state: &'a PartitionRegistration,
     bytes: u64,
-    /// The replicas that it would end with if this plan were not made.
+    /// The replicas that the partition would end up with without this plan.
     initial: &'a [NodeId],
     replicas: Vec<NodeId>,
 }
@@ -123,7 +123,7 @@ impl<'a> Planner<'a> {
         planner
     }
 
-    /// Gives a partition these replicas, and keeps all counts current.
+    /// Assigns `replicas` to a partition and updates the per-node counts.
     fn assign(&mut self, index: Index, replicas: Vec<NodeId>) {
         let partition = &mut self.partitions[index];
         let (bytes, state) = (partition.bytes, partition.state);
@@ -152,7 +152,7 @@ impl<'a> Planner<'a> {
         partition.replicas = replicas;
     }
 
-    /// Puts `to` in the place of `from` among a partition's replicas.
+    /// Replaces `from` with `to` among a partition's replicas.
     fn replace(&mut self, index: Index, from: NodeId, to: NodeId) {
         let replicas = self.partitions[index].replicas.iter();
         let replicas = replicas.map(|node| if *node == from { to } else { *node });
@@ -186,10 +186,10 @@ impl<'a> Planner<'a> {
         nodes.filter_map(|(id, node)| node.is_target.then_some(*id))
     }
 
-    /// Why a node has no room for a partition.
+    /// Returns the reason why a node lacks the capacity for a replica of the partition, or `None` if the replica fits.
     fn lack_of_room(&self, index: Index, id: NodeId) -> Option<&'static str> {
         let node = &self.nodes[&id];
-        // A tenth stays free for the records that arrive while the moves run.
+        // A tenth of the usable disk space stays free for the records that are produced while the moves run.
         let needed = node.incoming.saturating_add(self.partitions[index].bytes);
         if node.is_disk_full || node.disk.is_some_and(|disk| needed > disk.usable / 10 * 9) {
             return Some("not enough free disk space");
@@ -209,14 +209,15 @@ impl<'a> Planner<'a> {
             .count()
     }
 
-    /// The node for a new replica, which needs a leader to replicate from.
+    /// Picks the node for a new replica. Fails if the partition has no leader to replicate from.
     fn pick(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, String> {
         self.partitions[index].state.leader.ok_or(OFFLINE)?;
         self.best_target(index, replacing)
     }
 
-    /// The best node for a new replica: in the rack with the fewest replicas of the partition, then
-    /// one that still has it, then with the fewest replicas of the topic, then with the fewest of all.
+    /// Returns the best node for a new replica. The criteria are, in order: the rack with the fewest replicas of the
+    /// partition, a node that is still in the partition's ISR, the fewest replicas of the topic, and the fewest
+    /// replicas in total.
     fn best_target(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, String> {
         let partition = &self.partitions[index];
         let free = || self.targets().filter(|n| !partition.replicas.contains(n));
@@ -252,7 +253,7 @@ impl<'a> Planner<'a> {
         for id in leaving {
             let held = self.nodes.get(id).into_iter().flat_map(|n| n.held.values());
             let mut held: Vec<_> = held.flatten().copied().collect();
-            // The largest are the hardest to place.
+            // The largest replicas are placed first, because they are the hardest to place.
             held.sort_unstable_by_key(|(bytes, index)| (std::cmp::Reverse(*bytes), *index));
             for (_, index) in held {
                 let partition = &self.partitions[index];
@@ -305,7 +306,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Gives a partition the replicas that an operator named, if the new ones can take it.
+    /// Assigns the replicas that an operator named, provided that every newly added node can host the partition.
     pub(crate) fn reassign(&mut self, topic: &TopicImage, id: PartitionId, replicas: &[NodeId]) {
         let offset = usize::try_from(id.get()).unwrap_or(usize::MAX);
         let Some(index) = self.partitions_of(topic).nth(offset) else {
@@ -333,7 +334,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The plan, and the records that queue its moves.
+    /// Returns the plan and the records that queue its moves.
     pub(crate) fn finish(self, cause: MoveCause) -> (Plan, Vec<MetadataRecord>) {
         let (mut moves, mut records) = (Vec::new(), Vec::new());
         for partition in self.partitions {

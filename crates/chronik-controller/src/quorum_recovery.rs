@@ -1,23 +1,23 @@
-//! The mark that `chronik cluster recover` leaves in the metadata.
+//! The record that `chronik cluster recover` leaves in the metadata.
 //!
 //! ```text
 //! node i32, time i64, last index u64, lost voters (list of node i32, directory 16 bytes)
 //! ```
-//! Absent: what a recovery changes (`controller/recovery.rs`).
+//! Absent: the changes that a recovery makes (`controller/recovery.rs`).
 
 use std::collections::BTreeSet;
 
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{CollectBTree, DirectoryId, LogIndex, NodeId, Timestamp};
 
-/// One recovery from a lost majority of the voters. The metadata keeps it for ever.
+/// One recovery from the loss of a majority of the voters. It is kept in the metadata permanently.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuorumRecovery {
-    /// The survivor whose metadata log was continued.
+    /// The surviving node whose metadata log was continued.
     pub node: NodeId,
-    /// When, by that node's clock.
+    /// The time of the recovery, by the surviving node's clock.
     pub time: Timestamp,
-    /// The last entry of that log. Later entries of the lost voters are gone.
+    /// The last index of the surviving node's log. Any later entries that the lost voters had are gone.
     pub last_index: LogIndex,
     /// The data directories that may never take part in the cluster again.
     pub lost_voters: BTreeSet<(NodeId, DirectoryId)>,

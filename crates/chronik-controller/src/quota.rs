@@ -65,8 +65,8 @@ impl ClientQuotas {
         self.0.iter()
     }
 
-    /// The quota of each key in [`QuotaKey::ALL`] for one client: that of the most specific entity
-    /// that sets the key.
+    /// Resolves one client's quota for each key in [`QuotaKey::ALL`]. The most specific entity that sets a key
+    /// determines its quota.
     #[must_use]
     pub fn resolve(
         &self,
@@ -94,7 +94,7 @@ impl ClientQuotas {
         resolved
     }
 
-    /// `connection_creation_rate` of an address: its own, or else the default.
+    /// The `connection_creation_rate` of an IP address, or the default rate if the address has none of its own.
     #[must_use]
     pub fn connection_rate(&self, address: IpAddr) -> Option<f64> {
         let of = |address| {
@@ -112,7 +112,7 @@ impl ClientQuotas {
     }
 }
 
-/// What a quota is set for.
+/// The entity that a quota is set for.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum QuotaEntity {
     /// A user, a client id, or a client id of a user. At least one part is present.
@@ -122,14 +122,14 @@ pub enum QuotaEntity {
         /// The `client.id` in request headers.
         client_id: Option<QuotaName>,
     },
-    /// One address, or with `None` the default for each address.
+    /// One IP address. `None` is the default entity, which applies to each address separately.
     Ip(Option<IpAddr>),
 }
 
 /// A user or client id in an entity.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum QuotaName {
-    /// Each name that has no quota of its own.
+    /// The default entity, which applies to every name without a quota of its own.
     Default,
     /// Exactly this name.
     Named(Arc<str>),
@@ -207,7 +207,7 @@ impl fmt::Display for QuotaEntity {
     }
 }
 
-/// A kind of quota. The numbers are stored.
+/// A kind of quota. The discriminants are stored in the metadata log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum QuotaKey {
     /// Bytes of Produce requests per second.
@@ -223,7 +223,7 @@ pub enum QuotaKey {
 }
 
 impl QuotaKey {
-    /// Every key, by number.
+    /// Every key, in the order of the discriminants.
     pub const ALL: [Self; 5] = [
         Self::ProducerByteRate,
         Self::ConsumerByteRate,
@@ -232,7 +232,7 @@ impl QuotaKey {
         Self::ConnectionCreationRate,
     ];
 
-    /// Kafka's name.
+    /// The key's name in Kafka.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -258,13 +258,13 @@ pub struct QuotaValue(f64);
 impl Eq for QuotaValue {}
 
 impl QuotaValue {
-    /// `None` unless the value is positive and finite.
+    /// Returns `None` unless the value is positive and finite.
     #[must_use]
     pub fn new(value: f64) -> Option<Self> {
         (value.is_finite() && value > 0.0).then_some(Self(value))
     }
 
-    /// The number.
+    /// The value as an `f64`.
     #[must_use]
     pub const fn get(self) -> f64 {
         self.0

@@ -1,13 +1,13 @@
-//! The randomness that the caller hands to the controller.
+//! The source of randomness that the caller passes to the controller.
 
 use chronik_types::Uuid;
 
-/// Where random numbers come from: the system's entropy, or a simulation's seed.
+/// A source of random numbers: the system's entropy, or a simulation's seed.
 pub trait Random {
     /// 64 random bits.
     fn next_u64(&mut self) -> u64;
 
-    /// A number of `0..bound`; `bound` is at least 1.
+    /// Returns a random number in `0..bound`. `bound` must be at least 1.
     fn below(&mut self, bound: usize) -> usize {
         let bound = u64::try_from(bound.max(1)).unwrap_or(u64::MAX);
         usize::try_from(self.next_u64() % bound).unwrap_or(0)

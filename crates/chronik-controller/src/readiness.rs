@@ -1,5 +1,5 @@
-//! Answers about operations that need no decision: whether a node may be stopped, whether it has caught
-//! up, and why a move does not proceed.
+//! Read-only queries about cluster operations: whether a node may be stopped, whether it has caught up, and why a move
+//! makes no progress.
 
 use std::collections::BTreeSet;
 
@@ -8,12 +8,12 @@ use chronik_types::{NodeId, PartitionId};
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::PartitionRegistration;
 
-/// The most partitions that one reason names.
+/// The maximum number of partitions that one reason lists by name.
 const NAMED_MAX: usize = 5;
 
 impl MetadataImage {
-    /// Why stopping `node` now would do harm; empty if it would not. `is_up` says whether another node
-    /// answers, which the metadata learns only after a session timeout.
+    /// Returns the reasons why it is unsafe to stop `node` now, or an empty list if it is safe. `is_up` reports whether
+    /// another node responds, because the metadata reflects a failed node only after a session timeout.
     pub fn restart_blockers(
         &self,
         node: NodeId,
@@ -64,7 +64,8 @@ impl MetadataImage {
         states.filter(|(_, state)| lags(state)).count()
     }
 
-    /// Why a partition's move cannot complete as things are; `None` if it only takes time.
+    /// Returns the reason why a partition's move cannot complete in the current state, or `None` if the move just needs
+    /// more time.
     #[must_use]
     pub fn move_stall(
         &self,
@@ -83,7 +84,7 @@ impl MetadataImage {
             self.final_replicas(topic.id, id, state),
         );
         let awaited = target.iter().filter(|node| !state.isr.contains(node));
-        // A replica that stays matters only once all new ones are in sync.
+        // An out-of-sync replica that is being kept blocks the move only after all new replicas are in sync.
         let (new, staying): (Vec<_>, Vec<_>) = awaited.partition(|node| !former.contains(node));
         let awaited = match (new.is_empty(), state.reassignment.is_some()) {
             (false, _) => new,

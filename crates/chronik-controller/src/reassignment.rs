@@ -1,14 +1,15 @@
-//! How a partition gets other replicas.
+//! The state transitions of a partition reassignment.
 //!
 //! ```text
 //! [1,2] ──to [2,3]──► [2,3,1], where 1 and 2 are in sync ──3 is, too──► [2,3]
 //!                              └──cancelled──► [1,2]
 //! ```
-//! Who is to go stays, and in the ISR, until all who came are in sync; where more go than come, until all
-//! who stay are. And nobody goes while writes need him: as long as fewer than min ISR would be left in sync.
-//! Keeps I1: what was committed is on as many replicas in sync afterwards as a write needs, or on all that
-//! had it.
-//! Absent: who may ask for it (`controller/reassignments.rs`), and who leads then (`election.rs`).
+//! A replica that is being removed stays assigned, and in the ISR, until all added replicas are in sync. If more
+//! replicas
+//! are removed than added, it stays until all target replicas are in sync. No replica is removed while that would leave
+//! fewer in-sync replicas than min ISR, because writes need them.
+//! Keeps I1: afterwards, committed records are on at least min ISR in-sync replicas, or on as many as had them before.
+//! Absent: validation of the request (`controller/reassignments.rs`), and the choice of the new leader (`election.rs`).
 
 use chronik_types::NodeId;
 
@@ -16,8 +17,8 @@ use crate::durability::effective_min_isr;
 use crate::record::{PartitionRegistration, Reassignment};
 
 impl PartitionRegistration {
-    /// How many replicas it has, without those that it is only getting: what min ISR rests on, so that
-    /// an addition never stops writes.
+    /// The number of replicas, not counting those that are still being added. Min ISR is derived from this number, so
+    /// that adding a replica never blocks writes.
     #[must_use]
     pub fn replication_factor(&self) -> usize {
         match &self.reassignment {
@@ -26,12 +27,13 @@ impl PartitionRegistration {
         }
     }
 
-    /// How many replicas have been in sync since they were added. The others may hold nothing.
+    /// The number of replicas that have been in the ISR at least once since they were added. The other replicas may be
+    /// empty.
     pub(crate) fn copies(&self) -> usize {
         self.replicas.len().saturating_sub(self.adding.len())
     }
 
-    /// The replicas that it is getting and those that it is losing, each by number.
+    /// Returns the replicas that are being added and the replicas that are being removed, each sorted by node id.
     #[must_use]
     pub fn changing_replicas(&self) -> [Vec<NodeId>; 2] {
         match &self.reassignment {
@@ -42,7 +44,7 @@ impl PartitionRegistration {
         }
     }
 
-    /// The replicas that it has once they do not change any more.
+    /// The replicas that the partition will have once any ongoing reassignment is complete.
     #[must_use]
     pub fn target_replicas(&self) -> &[NodeId] {
         match &self.reassignment {
@@ -51,7 +53,7 @@ impl PartitionRegistration {
         }
     }
 
-    /// The replicas that it had before they began to change.
+    /// The replicas that the partition had before any ongoing reassignment or addition began.
     #[must_use]
     pub fn former_replicas(&self) -> Vec<NodeId> {
         let had = |node: &NodeId| !self.adding.contains(node);
@@ -61,8 +63,8 @@ impl PartitionRegistration {
         }
     }
 
-    /// The state in which it begins to get the replicas `target`; [`Self::complete_reassignment`] says
-    /// when it is done, which may be at once.
+    /// Returns the state at the start of a reassignment to `target`. [`Self::complete_reassignment`] finishes the
+    /// reassignment, possibly right away.
     pub(crate) fn reassigned(&self, target: &[NodeId]) -> Self {
         let mut after = self.clone();
         after.adding.extend(without(target, &self.replicas));
@@ -75,8 +77,8 @@ impl PartitionRegistration {
         after
     }
 
-    /// The state with the replicas from before they began to change, in which nobody is in sync if none
-    /// of these is; `None` if they do not change.
+    /// Returns the state with the original replicas restored, or `None` if the replicas are not changing. The new ISR
+    /// is empty if none of the original replicas is in sync.
     pub(crate) fn reverted(&self) -> Option<Self> {
         if self.reassignment.is_none() && self.adding.is_empty() {
             return None;
@@ -88,15 +90,16 @@ impl PartitionRegistration {
         Some(after)
     }
 
-    /// Takes away who is to go, if that may be by now. `min_isr` is the topic's, where it is set, and the
-    /// ELR is whoever had everything until now and is not in sync any more.
+    /// Completes the reassignment by dropping the removed replicas, if that is safe by now. `min_isr` is the topic's
+    /// setting, if it has one. The ELR must hold the replicas that have had all committed records so far but are no
+    /// longer in sync.
     pub(crate) fn complete_reassignment(&mut self, min_isr: Option<i32>) {
         let Some(Reassignment { former, target }) = &self.reassignment else {
             return;
         };
         let is_new = |node: &&NodeId| !former.contains(node);
         let coming = target.iter().filter(is_new).count();
-        // Those of an earlier change that is given up go, too.
+        // This count includes the replicas left over from an earlier, abandoned reassignment, which are removed too.
         let going = self.replicas.len() - target.len();
         let mut awaited = target.iter().filter(|n| coming < going || is_new(n));
         if awaited.all(|node| self.isr.contains(node)) && self.is_safe_with(target, min_isr) {
@@ -106,8 +109,9 @@ impl PartitionRegistration {
         }
     }
 
-    /// The state after a reassignment that would wait for a replica that stays and is down, if all
-    /// replicas that go are down too: keeping them adds no copy of any record.
+    /// Returns the completed state of a reassignment that would otherwise wait for a target replica that is down. This
+    /// applies only if all replicas that are being removed are down too, because keeping them then adds no redundancy
+    /// for any record.
     pub(crate) fn without_down_replicas(
         &self,
         is_active: &dyn Fn(NodeId) -> bool,
@@ -128,9 +132,8 @@ impl PartitionRegistration {
         })
     }
 
-    /// Whether enough replicas stay in sync where only `replicas` are left: as many as a write needs then,
-    /// or as many as have everything now. Of these some may be away: who stays could lose his disk before
-    /// they return.
+    /// Whether enough replicas stay in sync if only `replicas` remain: at least min ISR, or as many as are now in the
+    /// ISR and ELR together. ELR members count, because a remaining replica could lose its disk before they return.
     pub(crate) fn is_safe_with(&self, replicas: &[NodeId], min_isr: Option<i32>) -> bool {
         let stays = |node: &&NodeId| replicas.contains(node);
         let needed = effective_min_isr(min_isr, replicas.len());
@@ -139,7 +142,7 @@ impl PartitionRegistration {
     }
 }
 
-/// Who is in the first list only, by number.
+/// Returns the nodes that are in `nodes` but not in `others`, sorted by id.
 fn without(nodes: &[NodeId], others: &[NodeId]) -> Vec<NodeId> {
     let nodes = nodes.iter().copied();
     let mut left: Vec<_> = nodes.filter(|node| !others.contains(node)).collect();

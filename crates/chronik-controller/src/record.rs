@@ -3,9 +3,11 @@
 //! ```text
 //! record: kind u8, version u8, length u32, body
 //! ```
-//! A record holds the result of a decision, so replaying it decides nothing. An unknown kind or version is an error
-//! that names it: a node that skipped the record would have a different image than the others (I4). A registration has
-//! no broker epoch, because that is the index of its entry.
+//! A record holds the result of a decision, so replaying it makes no decision. An unknown kind or version is reported
+//! as an
+//! error, because a node that skipped the record would have a different image than the others (I4). A broker
+//! registration
+//! does not store its broker epoch, because the epoch is the log index of the registration's entry.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -25,13 +27,13 @@ use crate::intent::{NodeIntent, PlannedMove};
 use crate::quorum_recovery::QuorumRecovery;
 use crate::quota::{QuotaEntity, QuotaValues};
 
-/// The most records a user's request may make, as in Kafka.
+/// The maximum number of records that a user's request may generate, as in Kafka.
 pub const MAX_RECORDS_PER_USER_REQUEST: usize = 10_000;
 
 /// One change of the metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MetadataRecord {
-    /// The cluster exists.
+    /// The cluster was created.
     ClusterCreated {
         /// The cluster's id.
         cluster_id: ClusterId,
@@ -40,9 +42,9 @@ pub enum MetadataRecord {
     },
     /// A feature is finalised at a level.
     FeatureLevelSet {
-        /// Such as `metadata.version`.
+        /// The feature's name, such as `metadata.version`.
         name: String,
-        /// The level; 0 is that of a feature that is not finalised.
+        /// The level; 0 means that the feature is not finalised.
         level: i16,
     },
     /// A broker registered, or amended its current registration.
@@ -51,12 +53,12 @@ pub enum MetadataRecord {
     BrokerChanged {
         /// The broker.
         node: NodeId,
-        /// Whether it may neither lead nor be in sync.
+        /// Whether the broker is fenced, so that it can neither lead nor be in an ISR.
         fenced: bool,
-        /// Whether it is in a controlled shutdown.
+        /// Whether the broker is in a controlled shutdown.
         shutting_down: bool,
     },
-    /// A broker's disk is full, or has room again.
+    /// A broker's disk became full, or has free space again.
     BrokerDiskChanged {
         /// The broker.
         node: NodeId,
@@ -65,23 +67,24 @@ pub enum MetadataRecord {
     },
     /// A broker's disk has a fault, or no longer has one.
     BrokerDiskFaultChanged {
-        /// Which broker.
+        /// The broker.
         node: NodeId,
-        /// What is wrong.
+        /// The fault, or `None` if it has cleared.
         fault: Option<DiskFault>,
     },
-    /// A broker steps aside because it holds up the others, or returns.
+    /// A broker stepped aside because it was slowing down the others, or returned to normal. While a broker is aside,
+    /// it leads and stays in an ISR only where a partition needs it.
     BrokerAsideChanged {
-        /// Which broker.
+        /// The broker.
         node: NodeId,
-        /// `None` if it returns.
+        /// The reason for stepping aside, or `None` if the broker returned to normal.
         cause: Option<AsideCause>,
     },
     /// A new controller became active. From level 21 of `chronik.version`.
     ControllerElected {
-        /// Random.
+        /// A random id for this election.
         id: u32,
-        /// In a snapshot, the decision before it.
+        /// The index of the last decision before the election. It is set only in snapshots.
         after: Option<LogIndex>,
     },
     /// A broker was unregistered permanently.
@@ -93,41 +96,41 @@ pub enum MetadataRecord {
     QuorumRecovered(QuorumRecovery),
     /// A SCRAM credential or a delegation token changed. Needs `chronik.version` 3.
     Credential(CredentialRecord),
-    /// A topic exists, without partitions so far.
+    /// A topic was created. It has no partitions yet.
     TopicCreated {
         /// The topic's id.
         id: TopicId,
-        /// Its name.
+        /// The topic's name.
         name: TopicName,
     },
-    /// A topic, its partitions and its configuration are gone.
+    /// A topic was deleted, along with its partitions and its configuration.
     TopicDeleted {
         /// The topic's id.
         id: TopicId,
     },
-    /// A partition exists.
+    /// A partition was created.
     PartitionCreated {
-        /// Its topic.
+        /// The topic's id.
         topic: TopicId,
-        /// Its number: always the next of its topic.
+        /// The partition number, which is always the next unused number of the topic.
         partition: PartitionId,
-        /// Its replicas, leader and epochs.
+        /// The partition's replicas, leader and epochs.
         registration: PartitionRegistration,
     },
     /// A partition changed. The record has the whole state, so it does not depend on earlier records.
     PartitionChanged {
-        /// Its topic.
+        /// The topic's id.
         topic: TopicId,
-        /// Its number.
+        /// The partition number.
         partition: PartitionId,
-        /// Its replicas, leader and epochs.
+        /// The partition's replicas, leader and epochs.
         registration: PartitionRegistration,
     },
     /// A configuration was set or removed.
     ConfigChanged {
         /// The configured resource.
         resource: ConfigResource,
-        /// Its name.
+        /// The configuration's name.
         name: String,
         /// The value; `None` when it was removed.
         value: Option<String>,
@@ -136,33 +139,33 @@ pub enum MetadataRecord {
     AclChanged {
         /// The ACL.
         acl: Acl,
-        /// Whether it exists from now on.
+        /// `true` if the ACL was created, `false` if it was deleted.
         exists: bool,
     },
     /// An entity's client quotas changed. From level 3 of `chronik.version`.
     ClientQuotaChanged {
         /// The user, client id or address.
         entity: QuotaEntity,
-        /// All of its quotas; empty when the last one was removed.
+        /// All of the entity's quotas; empty when the last one was removed.
         values: QuotaValues,
     },
-    /// Producer ids below this one are taken.
+    /// All producer ids below `next` have been allocated.
     ProducerIdsAllocated {
-        /// The first free one.
+        /// The first unallocated producer id.
         next: ProducerId,
     },
     /// An operator changed a node's intended state. From level 2 of `chronik.version`.
     NodeIntentChanged {
         /// The node.
         node: NodeId,
-        /// The whole new intent.
+        /// The node's complete new intended state.
         intent: NodeIntent,
     },
     /// A partition's move is planned, or has ended. From level 2 of `chronik.version`.
     MovePlanned {
-        /// Its topic.
+        /// The topic's id.
         topic: TopicId,
-        /// Its number.
+        /// The partition number.
         partition: PartitionId,
         /// The move; `None` when it is complete or cancelled.
         planned: Option<PlannedMove>,
@@ -174,19 +177,19 @@ pub enum MetadataRecord {
 pub struct BrokerRegistered {
     /// The broker.
     pub node: NodeId,
-    /// Its data directory.
+    /// The id of the broker's data directory.
     pub directory_id: DirectoryId,
-    /// Random, and new at each start of the process, so that a retry is recognised.
+    /// A random id that is new at each start of the process, so that a retried registration is recognised.
     pub incarnation_id: Uuid,
-    /// `Some` if this amends an earlier registration of the same process, which keeps this broker epoch.
+    /// The broker epoch to keep, if this record amends an earlier registration of the same process.
     pub amends: Option<BrokerEpoch>,
-    /// Where it can be reached.
+    /// The broker's advertised listeners.
     pub listeners: Vec<Listener>,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// The features it supports, by name.
+    /// The features that the broker supports, by name.
     pub features: Vec<SupportedFeature>,
-    /// Whether it starts fenced.
+    /// Whether the broker starts out fenced.
     pub fenced: bool,
 }
 
@@ -199,14 +202,14 @@ pub struct Listener {
     pub host: String,
     /// The advertised port.
     pub port: u16,
-    /// Kafka's number of its security protocol: PLAINTEXT 0, SSL 1, SASL_PLAINTEXT 2, SASL_SSL 3.
+    /// Kafka's id of the listener's security protocol: PLAINTEXT 0, SSL 1, SASL_PLAINTEXT 2, SASL_SSL 3.
     pub security_protocol: i16,
 }
 
 /// A range of feature levels.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SupportedFeature {
-    /// Such as `metadata.version`.
+    /// The feature's name, such as `metadata.version`.
     pub name: String,
     /// The lowest supported level.
     pub min: i16,
@@ -214,8 +217,8 @@ pub struct SupportedFeature {
     pub max: i16,
 }
 
-/// Replicas, leader and epochs of a partition. Version 0 ends with the partition epoch, and version 1 with the last
-/// leader. Version 2 adds a reassignment.
+/// The replicas, leader and epochs of a partition. Version 0 of the encoding ends with `partition_epoch`, version 1
+/// ends with `last_leader`, and version 2 adds `reassignment`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PartitionRegistration {
     /// The assigned replicas, preferred leader first.
@@ -225,17 +228,17 @@ pub struct PartitionRegistration {
     /// The eligible leader replicas: they had all committed records when they left the ISR, and may be elected when it
     /// is empty (KIP-966).
     pub elr: Vec<NodeId>,
-    /// `None` while the partition is offline.
+    /// The leader, or `None` while the partition is offline.
     pub leader: Option<NodeId>,
-    /// Increases whenever the leader is set or a replica is removed. The progress that a removed replica reported must
-    /// not count if it is added again with an empty log.
+    /// Increases whenever the leader is set or a replica is removed. A removal needs a new epoch so that the replica's
+    /// earlier fetch progress does not count if it is added again with an empty log.
     pub leader_epoch: LeaderEpoch,
-    /// Raised at every change.
+    /// Increases with every change.
     pub partition_epoch: PartitionEpoch,
     /// Replicas that were added and have not been in the ISR yet: they may hold nothing at all.
     pub adding: Vec<NodeId>,
-    /// The latest leader epoch that began with an unclean election, until all replicas have been in sync again. Records
-    /// committed before it may be missing on the leader and still exist on a follower.
+    /// The latest leader epoch that began with an unclean election. It is kept until all replicas have been in sync
+    /// again. Records committed before this epoch may be missing on the leader and still exist on a follower.
     pub unclean_epoch: Option<LeaderEpoch>,
     /// The last leader of an offline partition, unless that replica has lost its log.
     pub last_leader: Option<NodeId>,
@@ -243,7 +246,8 @@ pub struct PartitionRegistration {
     pub reassignment: Option<Reassignment>,
 }
 
-/// The replicas of a partition before and after a reassignment. Meanwhile it has both sets, with the target first.
+/// The replicas of a partition before and after a reassignment. During the reassignment the partition has both sets,
+/// with the target replicas first.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reassignment {
     /// The original replicas, which a cancellation restores.
@@ -252,7 +256,7 @@ pub struct Reassignment {
     pub target: Vec<NodeId>,
 }
 
-/// What a configuration belongs to.
+/// The resource that a configuration belongs to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ConfigResource {
     /// The default for all brokers.
@@ -263,7 +267,7 @@ pub enum ConfigResource {
     Topic(TopicName),
     /// One group, which need not exist. The name is not empty.
     Group(String),
-    /// One client metrics subscription; not empty.
+    /// One client metrics subscription. The name is not empty.
     ClientMetrics(String),
 }
 
@@ -303,7 +307,7 @@ mod kind {
     pub(super) const CONTROLLER_ELECTED: u8 = 52;
 }
 
-/// The newest version of a kind that is read.
+/// The newest version of a record kind that this release can read.
 const fn newest_version(kind: u8) -> u8 {
     match kind {
         kind::PARTITION_CREATED | kind::PARTITION_CHANGED => PartitionRegistration::NEWEST,
@@ -312,7 +316,7 @@ const fn newest_version(kind: u8) -> u8 {
 }
 
 impl MetadataRecord {
-    /// The level of `chronik.version` from which it may be written.
+    /// The lowest level of `chronik.version` at which the record may be written.
     pub(crate) fn level(&self) -> ChronikVersion {
         match self.kind() {
             ..=kind::BROKER_DISK_CHANGED => ChronikVersion::Initial,
@@ -350,7 +354,7 @@ impl MetadataRecord {
         }
     }
 
-    /// The version it is written in.
+    /// The version in which the record is written.
     fn version(&self) -> u8 {
         match self {
             Self::PartitionCreated { registration, .. }
@@ -359,13 +363,13 @@ impl MetadataRecord {
         }
     }
 
-    /// Its name, for logs.
+    /// The record's name in log messages.
     #[must_use]
     pub fn name(&self) -> &'static str {
         kind_name(self.kind()).expect("every variant has a kind with a name")
     }
 
-    /// How many bytes it takes in an entry.
+    /// The record's encoded size within an entry, in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         let mut writer = Writer::default();
@@ -679,7 +683,7 @@ impl PartitionRegistration {
         self.replicas.first().copied()
     }
 
-    /// The newest version that is read.
+    /// The newest version that this release can read.
     const NEWEST: u8 = 2;
 
     /// The lowest version that can hold this state, so that older nodes can read it unless it uses a newer field.
@@ -690,7 +694,7 @@ impl PartitionRegistration {
         }
     }
 
-    /// Version 1 omits the reassignment.
+    /// Encodes the state in the given version. Version 1 omits the reassignment.
     pub(crate) fn write(&self, w: &mut Writer, version: u8) {
         for nodes in [&self.replicas, &self.isr, &self.elr] {
             w.list(nodes.iter(), |w, node| w.node(*node));

@@ -1,12 +1,13 @@
-//! Counts how often a log that holds ids may have lost records: by a salvage, an unclean election or a recreation.
+//! Counts how often a log that holds schema ids or producer epochs may have lost records through a salvage, an unclean
+//! election or a recreation.
 //!
-//! The log itself cannot show which ids it has lost, so its coordinator moves past all that it may have held (I17). Each
-//! count is a configuration of the metadata log, which no client can read:
+//! The log itself cannot show which ids were lost, so its coordinator skips all ids that the log may have held (I17).
+//! Each count is stored as a configuration of the metadata log, which no client can read:
 //!
 //! ```text
 //! chronik.lost.TOPIC_ID.PARTITION = 1;COUNT;LEADER_EPOCH
 //! ```
-//! These are the version, the number of losses, and the leader epoch from which on no record is lost.
+//! The fields are the format version, the number of losses, and the first leader epoch in which no record was lost.
 
 use chronik_types::{
     ChronikVersion, ErrorCode, LeaderEpoch, PartitionId, TRANSACTION_STATE, TopicId, TopicName,
@@ -23,9 +24,9 @@ const PREFIX: &str = "chronik.lost.";
 /// The losses of one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Losses {
-    /// At least 1.
+    /// The number of losses, which is at least 1.
     pub count: u32,
-    /// Only records of earlier leader epochs are lost.
+    /// Only records with a leader epoch below this one were lost.
     pub before_epoch: LeaderEpoch,
 }
 
@@ -40,7 +41,7 @@ impl Losses {
 }
 
 impl MetadataImage {
-    /// `None` if the partition has lost nothing, or holds no ids.
+    /// Returns the partition's losses, or `None` if it has lost no records or holds no ids.
     #[must_use]
     pub fn record_losses(&self, topic: TopicId, partition: PartitionId) -> Option<Losses> {
         Losses::parse(self.config(&metadata_log(), &name(topic, partition))?)
@@ -53,7 +54,7 @@ pub fn holds_ids(topic: &TopicName) -> bool {
     [registry_topic::TOPIC, TRANSACTION_STATE].contains(&topic.as_str())
 }
 
-/// The request that counts one more loss, before a salvage.
+/// Builds the configuration change that increments the loss count before a salvage.
 #[must_use]
 pub fn alteration(topic: TopicId, partition: PartitionId) -> ConfigAlteration {
     ConfigAlteration {
@@ -66,7 +67,7 @@ pub fn alteration(topic: TopicId, partition: PartitionId) -> ConfigAlteration {
     }
 }
 
-/// The records for an [`alteration`]; `None` for any other.
+/// Returns the records for a change built by [`alteration`], or `None` for any other configuration change.
 pub(crate) fn decide(
     image: &MetadataImage,
     alteration: &ConfigAlteration,
@@ -94,7 +95,7 @@ pub(crate) fn decide(
     )
 }
 
-/// Adds a record for each unclean election and each recreation among those of a decision.
+/// Appends a record that increments the loss count for each unclean election and each recreation in `records`.
 pub(crate) fn add_for_unclean_elections(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
     let loss = |record: &MetadataRecord| {
         let MetadataRecord::PartitionChanged {
@@ -110,7 +111,7 @@ pub(crate) fn add_for_unclean_elections(image: &MetadataImage, records: &mut Vec
             .topic_by_id(*topic)
             .filter(|known| holds_ids(&known.name))?;
         let is_new = known.partition(*partition)?.unclean_epoch != Some(epoch);
-        // From this level on, a node keeps such configurations, also those that it does not know.
+        // From this level on, nodes preserve configurations of this kind, even ones that they do not recognise.
         (is_new
             && image
                 .running_node_without(ChronikVersion::AppliedFiles)

@@ -1,10 +1,9 @@
-//! Whether the built-in schema registry owns `_schemas`, and what that forbids.
+//! Tracks whether the built-in schema registry owns `_schemas`, and restricts changes to the topic while it does.
 //!
-//! Without the topic configuration [`OWNED`], `_schemas` is an ordinary topic that another registry may use.
-//! With it, the topic keeps one partition and the configurations that no schema id is lost under.
-//! That the registry has ever owned it is kept as [`OWNED`] on the metadata log, whose configuration no
-//! client can read or change.
-//! Absent: the check for a running registry, which needs the group coordinator.
+//! Without the topic configuration [`OWNED`], `_schemas` is an ordinary topic that another registry may use. With it,
+//! the topic is limited to one partition and to configurations under which no schema id can be lost. Once the registry
+//! has owned the topic, this fact is stored permanently as [`OWNED`] on the metadata log, whose configuration no client
+//! can read or change. Absent: the check for a running registry, which needs the group coordinator.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +16,11 @@ use crate::record::{ConfigResource, MetadataRecord};
 
 /// The topic that holds the registry's records.
 pub const TOPIC: &str = "_schemas";
-/// The topic configuration that gives [`TOPIC`] to the built-in registry.
+/// The topic configuration that makes the built-in registry the owner of [`TOPIC`].
 pub const OWNED: &str = "chronik.registry.owned";
 
-/// Set when the registry gets the topic, and unchangeable while it has it.
+/// The configurations that are set when the registry takes ownership of the topic. They cannot be changed while it is
+/// the owner.
 const FIXED: [(&str, &str); 4] = [
     ("chronik.durability", "quorum-fsync"),
     ("cleanup.policy", "compact"),
@@ -31,7 +31,7 @@ const FIXED: [(&str, &str); 4] = [
 type Configs = BTreeMap<String, String>;
 
 impl MetadataImage {
-    /// `_schemas`, if the built-in registry owns it.
+    /// Returns the `_schemas` topic if the built-in registry owns it.
     #[must_use]
     pub fn registry_topic(&self) -> Option<&TopicImage> {
         let topic = self.topic(TOPIC)?;
@@ -41,7 +41,8 @@ impl MetadataImage {
             .then_some(topic)
     }
 
-    /// Whether the built-in registry has ever owned a `_schemas`. A new, empty one would repeat its ids.
+    /// Whether the built-in registry has ever owned a `_schemas` topic. If so, a new, empty topic would reuse schema
+    /// ids.
     #[must_use]
     pub fn has_had_registry_topic(&self) -> bool {
         self.config(&metadata_log(), OWNED).is_some()
@@ -68,7 +69,8 @@ pub(crate) fn metadata_log() -> ConfigResource {
     ConfigResource::Topic(TopicName::new(CLUSTER_METADATA).expect("the name is legal"))
 }
 
-/// The record that notes the first ownership, if these configurations of a topic begin it.
+/// Returns the record that marks the registry's first ownership of the topic, if `configs` make the registry the owner
+/// for the first time.
 pub(crate) fn first_ownership(image: &MetadataImage, configs: &Configs) -> Option<MetadataRecord> {
     (is_owned(configs) && !image.has_had_registry_topic()).then(|| MetadataRecord::ConfigChanged {
         resource: metadata_log(),
@@ -77,7 +79,8 @@ pub(crate) fn first_ownership(image: &MetadataImage, configs: &Configs) -> Optio
     })
 }
 
-/// Checks the new configurations of a topic, and adds the fixed ones if the registry gets it now.
+/// Validates the new configurations of a topic, and adds the fixed configurations if the registry is taking ownership
+/// of it.
 pub(crate) fn complete(
     image: &MetadataImage,
     topic: &str,
@@ -98,7 +101,7 @@ pub(crate) fn complete(
         ));
     }
     let was_owned = image.registry_topic().is_some();
-    // An id on a single disk would be lost with it.
+    // A min ISR of 1 is not allowed, because a schema id that is stored on only one disk would be lost with that disk.
     if configs.get(MIN_ISR).and_then(|min| min.trim().parse().ok()) == Some(1) {
         configs.remove(MIN_ISR);
         if was_owned {
@@ -114,7 +117,7 @@ pub(crate) fn complete(
     Ok(())
 }
 
-/// The error of a change that the registry's topic does not allow.
+/// The error for a change that is not allowed on the registry's topic.
 pub(crate) fn refusal(consequence: &str) -> ApiError {
     let text = format!(
         "The built-in schema registry owns {TOPIC}, so {consequence}. Set {OWNED}=false on the topic to release it."

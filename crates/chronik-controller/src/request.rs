@@ -27,7 +27,7 @@ pub(crate) use kind::RequestKind;
 /// A request for a change of metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ControllerRequest {
-    /// Gives the cluster its identity; repeating it changes nothing.
+    /// Assigns the cluster its id. The request is idempotent.
     CreateCluster(CreateCluster),
     /// A broker registers after it has started.
     RegisterBroker(RegisterBroker),
@@ -56,7 +56,7 @@ pub enum ControllerRequest {
     AllocateProducerIds {
         /// The requesting broker.
         node: NodeId,
-        /// Its broker epoch.
+        /// The requesting broker's epoch.
         broker_epoch: BrokerEpoch,
     },
     /// Kafka's AlterPartition: a leader proposes an ISR.
@@ -86,15 +86,16 @@ pub enum ControllerRequest {
     /// Takes the next step of the planned moves and removals. The caller repeats it after each change of the image.
     /// From level 2 of `chronik.version`.
     AdvanceMoves {
-        /// How many partitions may copy data at a time.
+        /// The maximum number of partitions that may replicate data for a move at the same time.
         concurrent_max: u32,
     },
-    /// Elects the leaders that were chosen by the replicas' log ends. Needs level 16.
+    /// Elects the leaders that were chosen by comparing the replicas' log ends. From level 16 of `chronik.version`.
     CompleteElections(Vec<ChosenLeader>),
 }
 
 impl ControllerRequest {
-    /// Its place within a batch: fencing and shutdown, AlterPartition, registration, the rest.
+    /// The request's processing order within a batch: fencing and shutdown first, then AlterPartition, then
+    /// registration, then all others.
     #[must_use]
     pub const fn order(&self) -> u8 {
         match self {
@@ -133,13 +134,13 @@ impl ControllerRequest {
         }
     }
 
-    /// Whether it takes a replica out of an ISR because of that replica's state.
+    /// Whether the request can remove a replica from an ISR because of that replica's state.
     #[must_use]
     pub const fn may_shrink_isr(&self) -> bool {
         self.order() < 3 && !matches!(self, Self::CreateCluster(_))
     }
 
-    /// Its name, for logs and metrics.
+    /// The request's name in logs and metrics.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         self.kind().name()
@@ -175,7 +176,7 @@ impl ControllerRequest {
     }
 }
 
-/// The first decision of a cluster.
+/// The request that creates a cluster, which is the controller's first decision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateCluster {
     /// The new cluster's id.
@@ -191,9 +192,9 @@ pub struct CreateCluster {
 pub enum DirectoryState {
     /// The broker shut down cleanly. If the metadata has a later broker epoch, this counts as `Intact`.
     Clean,
-    /// The same directory, and its journal was replayed.
+    /// The directory is the same as before, and its journal was replayed.
     Intact,
-    /// A new directory, or a journal that cannot be read.
+    /// The directory is new, or its journal cannot be read.
     Lost,
 }
 
@@ -202,46 +203,49 @@ pub enum DirectoryState {
 pub struct RegisterBroker {
     /// The broker.
     pub node: NodeId,
-    /// The cluster it belongs to.
+    /// The cluster that the broker belongs to.
     pub cluster_id: ClusterId,
-    /// Random, and new at each start of the process.
+    /// A random id that is new at each start of the process.
     pub incarnation_id: Uuid,
-    /// Its data directory.
+    /// The id of the broker's data directory.
     pub directory_id: DirectoryId,
-    /// What the directory holds.
+    /// The state of the data directory.
     pub directory_state: DirectoryState,
-    /// The broker epoch of the last shutdown, if that was clean.
+    /// The broker epoch at the last shutdown, if that shutdown was clean.
     pub previous_broker_epoch: Option<BrokerEpoch>,
     /// Partitions that recovery found damaged.
     pub damaged: Vec<(TopicId, PartitionId)>,
     /// Partitions whose newest records may not have been synced when the broker stopped.
     pub unsynced: Vec<(TopicId, PartitionId)>,
-    /// Where it can be reached.
+    /// The broker's advertised listeners.
     pub listeners: Vec<Listener>,
-    /// Its rack.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// The features it supports.
+    /// The features that the broker supports.
     pub features: Vec<SupportedFeature>,
 }
 
 /// The requested status of a broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WantedStatus {
-    /// Alive: it may lead and be in sync.
+    /// The broker is alive, and may lead and be in an ISR.
     Unfenced,
-    /// It leads nothing and is in no ISR.
+    /// The broker leads no partition and is in no ISR.
     Fenced,
-    /// It hands its leaderships over.
+    /// The broker is in a controlled shutdown and hands over its leaderships.
     ShuttingDown,
-    /// Its disk is full. It leads only partitions without another in-sync replica, and replicates while it has space.
+    /// The broker's disk is full. The broker leads only partitions that have no other in-sync replica, and keeps
+    /// replicating as long as space remains.
     DiskFull,
-    /// Its disk has space again, so it may lead any partition.
+    /// The broker's disk has free space again, so the broker may lead any partition.
     DiskFreed,
-    /// Its disk has this fault, or none any more. Needs level 16.
+    /// The broker's disk has this fault; `None` clears the fault. From level 16 of `chronik.version`.
     DiskFault(Option<DiskFault>),
-    /// It steps aside for this cause, or returns. Needs level 20.
+    /// The broker steps aside for this cause: it leads and stays in an ISR only where a partition needs it. `None`
+    /// returns it to normal. From level 20 of `chronik.version`.
     Aside(Option<AsideCause>),
-    /// It steps aside for failed links, and no other broker can fetch from it now. Needs level 20.
+    /// The broker steps aside because of failed network links, and no other broker can currently fetch from it. From
+    /// level 20 of `chronik.version`.
     Unreachable,
 }
 
@@ -250,7 +254,7 @@ pub enum WantedStatus {
 pub struct UpdateBrokerStatus {
     /// The broker.
     pub node: NodeId,
-    /// Any but the current epoch is rejected with STALE_BROKER_EPOCH.
+    /// The broker's current epoch. Any other epoch is rejected with STALE_BROKER_EPOCH.
     pub broker_epoch: BrokerEpoch,
     /// The new status.
     pub status: WantedStatus,
@@ -259,7 +263,7 @@ pub struct UpdateBrokerStatus {
 /// Topics to create.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateTopics {
-    /// The response has the same order.
+    /// The topics to create. The response lists them in the same order.
     pub topics: Vec<CreatableTopic>,
     /// Whether to validate the request without applying it.
     pub validate_only: bool,
@@ -268,11 +272,11 @@ pub struct CreateTopics {
 /// A topic to create.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CreatableTopic {
-    /// Not validated yet.
+    /// The topic name, which has not been validated yet.
     pub name: String,
-    /// -1 for the default.
+    /// The number of partitions, or -1 for the default.
     pub partitions: i32,
-    /// -1 for the default.
+    /// The replication factor, or -1 for the default.
     pub replication_factor: i16,
     /// Replicas per partition, when the client chose them.
     pub assignments: Vec<(PartitionId, Vec<NodeId>)>,
@@ -283,23 +287,23 @@ pub struct CreatableTopic {
 /// A topic, as the client identified it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum TopicRef {
-    /// By name.
+    /// The topic's name.
     Name(String),
-    /// By id.
+    /// The topic's id.
     Id(TopicId),
 }
 
 /// Topics to delete.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeleteTopics {
-    /// The response has the same order.
+    /// The topics to delete. The response lists them in the same order.
     pub topics: Vec<TopicRef>,
 }
 
 /// Partitions to add.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreatePartitions {
-    /// The response has the same order.
+    /// The topics to add partitions to. The response lists them in the same order.
     pub topics: Vec<CreatePartitionsTopic>,
     /// Whether to validate the request without applying it.
     pub validate_only: bool,
@@ -312,45 +316,45 @@ pub struct CreatePartitionsTopic {
     pub name: String,
     /// The new total number of partitions.
     pub count: i32,
-    /// Replicas of the new ones, when the client chose them.
+    /// The replicas of the new partitions, if the client chose them.
     pub assignments: Option<Vec<Vec<NodeId>>>,
 }
 
 /// Configurations to change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct IncrementalAlterConfigs {
-    /// The response has the same order.
+    /// The resources to change. The response lists them in the same order.
     pub resources: Vec<ConfigAlteration>,
     /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
-/// Configurations of one resource to change.
+/// The changes to one resource's configurations.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigAlteration {
     /// The resource to configure.
     pub resource: ConfigResource,
-    /// What to do, in order.
+    /// The operations, which are applied in order.
     pub ops: Vec<(String, AlterConfigOp)>,
     /// Whether everything that `ops` does not set is removed (Kafka's old AlterConfigs).
     pub replace: bool,
 }
 
-/// What to do with one configuration.
+/// An operation on one configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AlterConfigOp {
-    /// Give it a value; a null one is refused.
+    /// Sets the value. A null value is refused.
     Set(Option<String>),
-    /// Back to the default.
+    /// Resets the configuration to its default.
     Delete,
-    /// Add to a list.
+    /// Appends to a list value.
     Append(Option<String>),
-    /// Remove from a list.
+    /// Removes from a list value.
     Subtract(Option<String>),
 }
 
 impl AlterConfigOp {
-    /// Whether it needs a value and was given null.
+    /// Whether the operation needs a value but was given null.
     #[must_use]
     pub const fn is_without_value(&self) -> bool {
         matches!(
@@ -377,14 +381,14 @@ pub struct AlterPartition {
 /// A proposal for one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AlterPartitionItem {
-    /// Its number.
+    /// The partition number.
     pub partition: PartitionId,
     /// The proposer's leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch on which the proposal is based.
     pub partition_epoch: PartitionEpoch,
-    /// The proposed ISR, each member with the broker epoch of its last fetch; `None` is not checked. A leader omits
-    /// itself if its log is corrupt, and one of the members is then elected.
+    /// The proposed ISR, with the broker epoch of each member's last fetch. An epoch of `None` is not checked. A leader
+    /// whose log is corrupt omits itself, and one of the members is then elected.
     pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
 }
 
@@ -395,8 +399,8 @@ pub struct ElectLeaders {
     pub kind: ElectionType,
     /// The partitions, or `None` for all. The response has the same order.
     pub topics: Option<Vec<(String, Vec<PartitionId>)>>,
-    /// For an unclean election, the ends of [`crate::image::MetadataImage::logs_to_compare`]. Only a controller
-    /// that supports level 6 reads them; without them the order of the replicas decides.
+    /// For an unclean election, the log ends of the logs that [`crate::image::MetadataImage::logs_to_compare`] lists.
+    /// Only a controller that supports level 6 reads them. Without log ends, the order of the replicas decides.
     pub log_ends: Option<LogEnds>,
 }
 
@@ -409,7 +413,7 @@ pub enum ElectionType {
     Unclean,
 }
 
-/// Replicas to change.
+/// Kafka's AlterPartitionReassignments.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AlterPartitionReassignments {
     /// The reassignments by topic. The response has the same order.
@@ -418,10 +422,10 @@ pub struct AlterPartitionReassignments {
     pub may_change_factor: bool,
 }
 
-/// Replicas of one partition to change.
+/// The reassignment of one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionReassignment {
-    /// Its number.
+    /// The partition number.
     pub partition: PartitionId,
     /// The target replicas; `None` cancels the ongoing reassignment.
     pub replicas: Option<Vec<NodeId>>,
@@ -430,13 +434,13 @@ pub struct PartitionReassignment {
 /// The target replication factor of a topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WantedReplicas {
-    /// The topic, whether it exists or not.
+    /// The topic's name. The topic need not exist.
     pub topic: String,
-    /// Limited by the number of live brokers.
+    /// The replication factor, which is capped at the number of live brokers.
     pub factor: usize,
 }
 
-/// Feature levels to finalise: all of them or none.
+/// Feature levels to finalise. Either all updates are applied, or none.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UpdateFeatures {
     /// The levels.
@@ -448,15 +452,15 @@ pub struct UpdateFeatures {
 /// A feature's new level.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FeatureUpdate {
-    /// Such as `metadata.version`.
+    /// The feature's name, such as `metadata.version`.
     pub feature: String,
     /// The level; 0 disables the feature.
     pub level: i16,
-    /// `None` if the request has an unknown upgrade type.
+    /// The upgrade type, or `None` if the request has an unknown one.
     pub upgrade_type: Option<UpgradeType>,
 }
 
-/// What a client allows to happen to a feature's level.
+/// The kind of change to a feature's level that a client allows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UpgradeType {
     /// The level may only increase.

@@ -1,4 +1,4 @@
-//! What the controller answers.
+//! The controller's responses.
 
 mod wire;
 
@@ -14,87 +14,87 @@ use crate::operation::{Advanced, Plan};
 use crate::record::{ConfigResource, PartitionRegistration};
 use crate::request::TopicRef;
 
-/// A topic that was created, or would be.
+/// A topic that was created, or that would be created without `validate_only`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreatedTopic {
-    /// Its identity.
+    /// The topic's id.
     pub id: TopicId,
-    /// Its partitions.
+    /// The number of partitions.
     pub partitions: i32,
-    /// Its replication factor: that of its first partition.
+    /// The replication factor of the topic's first partition.
     pub replication_factor: i16,
-    /// The configurations it was created with.
+    /// The configurations that the topic was created with.
     pub configs: BTreeMap<String, String>,
 }
 
-/// A topic that is gone.
+/// A topic that was deleted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeletedTopic {
-    /// Its identity.
+    /// The topic's id.
     pub id: TopicId,
-    /// Its name.
+    /// The topic's name.
     pub name: TopicName,
 }
 
-/// Producer ids to hand out.
+/// A block of producer ids that a broker may assign to producers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProducerIdBlock {
-    /// The first.
+    /// The first id of the block.
     pub start: ProducerId,
-    /// How many.
+    /// The number of ids in the block.
     pub len: i32,
 }
 
-/// The state of each partition after a proposal, or why it was refused.
+/// The state of each partition after an ISR proposal, or the reason why the proposal was refused.
 pub type AlterPartitionResults =
     BTreeMap<TopicId, Vec<(PartitionId, ItemResult<PartitionRegistration>)>>;
 
-/// Per topic and partition, in the request's order.
+/// The result for each topic and partition, in the request's order.
 pub type PartitionResults = Vec<(String, Vec<(PartitionId, ItemResult<()>)>)>;
 
-/// What became of the balance of leaders.
+/// The result of one round of leader balancing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BalancedLeaders {
     /// How many leaderships moved.
     pub moved: usize,
-    /// Whether there are more to move, at once.
+    /// Whether more leaderships can be moved right away.
     pub are_more: bool,
 }
 
-/// The answer to a [`crate::request::ControllerRequest`], item by item in the request's order.
+/// The response to a [`crate::request::ControllerRequest`], with its items in the request's order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ControllerResponse {
-    /// The cluster is there.
+    /// Succeeds if the cluster now exists.
     CreateCluster(ItemResult<()>),
-    /// The broker's life is the index of its registration.
+    /// The broker epoch, which is the log index of the registration.
     RegisterBroker(ItemResult<BrokerEpoch>),
-    /// The status is as asked.
+    /// Succeeds if the broker now has the requested status.
     UpdateBrokerStatus(ItemResult<()>),
-    /// The broker is gone.
+    /// Succeeds if the broker is now unregistered.
     RemoveBroker(ItemResult<()>),
-    /// Per ACL.
+    /// The result for each ACL.
     CreateAcls(ItemResult<Vec<ItemResult<()>>>),
-    /// Per filter, the ACLs that it matched.
+    /// The ACLs that each filter matched.
     DeleteAcls(ItemResult<Vec<Vec<Acl>>>),
-    /// Per topic.
+    /// The result for each topic.
     CreateTopics(Vec<(String, ItemResult<CreatedTopic>)>),
-    /// Per topic.
+    /// The result for each topic.
     DeleteTopics(Vec<(TopicRef, ItemResult<DeletedTopic>)>),
-    /// Per topic.
+    /// The result for each topic.
     CreatePartitions(Vec<(String, ItemResult<()>)>),
-    /// Per resource.
+    /// The result for each resource.
     IncrementalAlterConfigs(Vec<(ConfigResource, ItemResult<()>)>),
-    /// Per entry.
+    /// The result for each entry.
     AlterClientQuotas(Vec<ItemResult<()>>),
     /// A block of producer ids.
     AllocateProducerIds(ItemResult<ProducerIdBlock>),
     /// The state after the proposal, per partition.
     AlterPartition(ItemResult<AlterPartitionResults>),
-    /// Per partition.
+    /// The result for each partition.
     ElectLeaders(ItemResult<PartitionResults>),
-    /// Per partition.
+    /// The result for each partition.
     AlterPartitionReassignments(ItemResult<PartitionResults>),
-    /// Per user.
+    /// The result for each user.
     AlterScramCredentials(Vec<(String, ItemResult<()>)>),
     /// Whether the user was created by this request.
     CreateAdmin(ItemResult<bool>),
@@ -102,27 +102,27 @@ pub enum ControllerResponse {
     AlterToken(ItemResult<Timestamp>),
     /// How many leaderships moved.
     BalanceLeaders(BalancedLeaders),
-    /// Replicas are being added.
+    /// The result of adding missing replicas to internal topics.
     RaiseInternalTopics {
-        /// How many.
+        /// The number of replicas that are being added.
         added: usize,
     },
-    /// To `CompleteElections`.
+    /// The result of electing the leaders that were chosen by their log ends.
     CompleteElections {
         /// How many partitions got a leader.
         elected: usize,
     },
-    /// The levels are as asked.
+    /// Succeeds if the features now have the requested levels.
     UpdateFeatures(ItemResult<()>),
-    /// What the operation does, or why it was refused.
+    /// The operation's plan, or the reason why the operation was refused.
     Operate(Plan),
-    /// What the step did.
+    /// The moves and node removals that this step completed.
     AdvanceMoves(Advanced),
 }
 
 impl ControllerResponse {
-    /// Replaces the index that was assumed while deciding by the one the entry got: a broker's
-    /// incarnation is the index of its registration, which is known only then.
+    /// Replaces the log index that was assumed while deciding with the index at which the entry was appended. A broker
+    /// epoch is the index of the broker's registration, which is known only after the append.
     #[must_use]
     pub fn settle(self, assumed: LogIndex, index: LogIndex) -> Self {
         match self {

@@ -1,6 +1,6 @@
 //! The topic configurations that make a partition's leader check records against the schema registry.
 //!
-//! Absent: the checks, and whether a registry is in use, which only the brokers know.
+//! Absent: the checks themselves, and knowing whether a registry is in use. Both belong to the brokers.
 
 use std::collections::BTreeMap;
 
@@ -18,14 +18,14 @@ pub const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
 pub const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
 /// The [`SubjectStrategy`] of values.
 pub const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
-/// The registry's context that has the topic's subjects.
+/// The registry context that contains the topic's subjects.
 pub const CONTEXT: &str = "confluent.schema.validation.context.name";
-/// The value of [`CONTEXT`] for the default context, besides `.`.
+/// The value of [`CONTEXT`] that selects the default context. `.` selects it too.
 pub const DEFAULT_CONTEXT: &str = "default";
 /// Whether a key or value whose id is checked must also conform to its schema.
 pub const PAYLOAD_VALIDATION: &str = "chronik.schema.payload.validation";
 
-/// All of these configurations.
+/// The names of all schema validation configurations.
 pub const NAMES: [&str; 6] = [
     CONTEXT,
     KEY_VALIDATION,
@@ -52,7 +52,7 @@ pub enum SubjectStrategy {
 }
 
 impl SubjectStrategy {
-    /// The strategy of a class name that the configuration accepts.
+    /// Returns the strategy for one of the class names that the configuration accepts.
     #[must_use]
     pub fn of_class(class: &str) -> Self {
         match class.rsplit('.').next() {
@@ -69,7 +69,8 @@ pub fn turns_on(name: &str, value: &str) -> bool {
     matches!(name, KEY_VALIDATION | VALUE_VALIDATION) && is_true(value)
 }
 
-/// Checks the new configurations of a topic. An older node would accept any record.
+/// Validates the new configurations of a topic. Schema validation needs a feature level, because an older node would
+/// accept any record.
 pub(crate) fn check(image: &MetadataImage, configs: &BTreeMap<String, String>) -> ItemResult<()> {
     if !NAMES.iter().any(|name| configs.contains_key(*name)) {
         return Ok(());

@@ -1,13 +1,14 @@
-//! The image as bytes, for Raft's snapshots.
+//! The encoding of the metadata image in Raft snapshots.
 //!
 //! ```text
 //! image: version u8, applied option u64, last decision option u64, cluster, features, brokers,
 //!        topics with partitions, configs, next producer id, from version 4 a list of records
 //! ```
-//! Version 1 has partitions of their version 1, version 2 says besides whose disks are full, and
-//! version 3 has partitions of their version 2: it is written while one of them needs that. Version 4 is
-//! version 3 followed by the records that restore the state of `chronik.version` level 2 and above; it is
-//! written only if there is such state.
+//! Version 1 encodes partitions in their version 1. Version 2 adds each broker's disk-full flag. Version 3 encodes
+//! partitions in their version 2, and is written while any partition needs that version. Version 4 is version 3
+//! followed
+//! by the records that restore the state of `chronik.version` level 2 and above; it is written only if there is such
+//! state.
 //! Absent: a checksum, which belongs to the snapshot's file and message.
 
 use std::sync::Arc;
@@ -23,11 +24,11 @@ use crate::record::{
     durability_from_number, durability_number, read_topic_name,
 };
 
-/// The newest version that is read.
+/// The newest version that this release can read.
 const NEWEST: u8 = 4;
 
 impl MetadataImage {
-    /// The whole image as bytes.
+    /// Encodes the whole image.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut w = Writer::default();

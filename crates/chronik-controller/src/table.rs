@@ -1,6 +1,6 @@
-//! What a topic's configuration says of its Iceberg table.
+//! The topic configurations that control a topic's Iceberg table.
 //!
-//! Absent: how far a table is, which only the table itself stores.
+//! Absent: the table's progress, which is stored only in the table itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,31 +13,32 @@ use crate::image::{MetadataImage, TopicImage};
 use crate::record::ConfigResource;
 use crate::topic_import::Imported;
 
-/// [`OFF`] or [`APPEND`].
+/// The table mode: [`OFF`] or [`APPEND`].
 pub const MODE: &str = "chronik.table";
-/// The topic is no table.
+/// The mode of a topic without a table.
 pub const OFF: &str = "off";
-/// Each record is a row.
+/// The mode in which each record becomes a row.
 pub const APPEND: &str = "append";
-/// Holds [`Erasures`]. It is state, which a restore brings back, also under another name.
+/// The configuration that holds [`Erasures`]. It is state rather than a setting, and a restore brings it back even
+/// under another topic name.
 pub const ERASURES: &str = "chronik.table.erasures";
 /// See [`TableSettings::history`].
 pub const HISTORY: &str = "chronik.table.history.ms";
 /// See [`TableSettings::interval`].
 pub const INTERVAL: &str = "chronik.table.interval.ms";
-/// Holds a [`Resume`]. It is state, and is never copied to another topic.
+/// The configuration that holds a [`Resume`]. It is state rather than a setting, and is never copied to another topic.
 pub const RESUME: &str = "chronik.table.resume";
 /// See [`TableSettings::retention`].
 pub const RETENTION: &str = "chronik.table.retention.ms";
-/// All of them.
+/// The names of all table configurations.
 pub const NAMES: [&str; 6] = [MODE, ERASURES, HISTORY, INTERVAL, RESUME, RETENTION];
 
-/// The message of the denial for a client that lacks only this permission.
+/// The error message for a client that lacks only the Read permission.
 pub const NEEDS_READ: &str = "Starting a table needs the Read permission on the topic.";
 
-/// The keys of one erasure, and their size together.
+/// The maximum number of keys in one erasure.
 pub const ERASED_KEYS_MAX: usize = 10_000;
-/// See [`ERASED_KEYS_MAX`].
+/// The maximum total size of the keys in one erasure. See also [`ERASED_KEYS_MAX`].
 pub const ERASED_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) const DEFAULT_HISTORY: &str = "3600000";
@@ -50,26 +51,27 @@ type Configs = BTreeMap<String, String>;
 /// How a topic's table is written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TableSettings {
-    /// The only topic whose records the table takes.
+    /// The id of the only topic whose records go into the table.
     pub topic_id: TopicId,
-    /// Between two commits, unless the table is behind by more than a file.
+    /// The time between two commits, unless the table is more than one file behind.
     pub interval: Duration,
-    /// How long a superseded snapshot stays, for the queries that read it.
+    /// How long a superseded snapshot is kept for the queries that still read it.
     pub history: Duration,
-    /// How long after its record's timestamp a row stays. One without a timestamp never expires.
+    /// How long a row is kept after its record's timestamp. A row without a timestamp never expires.
     pub retention: Option<Duration>,
-    /// From [`RESUME`].
+    /// The former topic whose table this topic continues, from [`RESUME`].
     pub takeover: Option<Takeover>,
     /// Whether every node can write table format 2.
     pub allows_format_2: bool,
     /// Whether a restore or a migration has copied records into the topic.
     pub is_imported: bool,
-    /// From [`ERASURES`].
+    /// The past erasures, from [`ERASURES`].
     pub erasures: Erasures,
 }
 
 impl TableSettings {
-    /// Whether a writer with the `earlier` settings can go on. It has made any further erasures itself.
+    /// Whether a writer that started with the `earlier` settings can keep running. Newer erasures do not matter,
+    /// because that writer made them itself.
     #[must_use]
     pub fn continues(&self, earlier: &Self) -> bool {
         let has_all_names = earlier
@@ -87,8 +89,8 @@ impl TableSettings {
     }
 }
 
-/// The names under which rows of a topic were erased, each with the id of the last such erasure if that is known. A new
-/// table reads the lists of all these names, and does not begin without those of the ids.
+/// The topic names under which rows of a topic were erased, each with the id of the last such erasure if it is known. A
+/// new table reads the erasure lists of all these names, and does not start until the lists with the known ids exist.
 ///
 /// ```text
 /// NAME[:ID],...
@@ -97,7 +99,8 @@ impl TableSettings {
 pub struct Erasures(pub BTreeMap<String, Option<String>>);
 
 impl Erasures {
-    /// Leaves out what is no topic name, because each names a folder in the store.
+    /// Parses the configuration's value. Entries that are not valid topic names are skipped, because each name is used
+    /// as a folder in the store.
     #[must_use]
     pub fn parse(value: &str) -> Self {
         let entries = value.split(',').filter_map(|entry| {
@@ -121,16 +124,17 @@ impl Erasures {
     }
 }
 
-/// Lets a topic continue the table of a former topic of its name, once.
+/// A one-time permission for a topic to continue the table of a former topic with the same name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Takeover {
-    /// The topic whose rows the table has.
+    /// The former topic, whose rows are in the table.
     pub former: TopicId,
-    /// The records that a restore or a migration has copied from it, with their offsets. All others are new.
+    /// The records that a restore or a migration copied from the former topic at their original offsets. All other
+    /// records are new.
     pub copied: Option<Imported>,
 }
 
-/// The value of [`RESUME`]: a topic id, and perhaps `;from-beginning`.
+/// The value of [`RESUME`]: a topic id, optionally followed by `;from-beginning`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Resume {
     /// See [`Takeover::former`].
@@ -164,7 +168,7 @@ pub fn is_on(mode: &str) -> bool {
 }
 
 impl MetadataImage {
-    /// `None` if the topic is no table.
+    /// Returns the topic's table settings, or `None` if the topic has no table.
     #[must_use]
     pub fn table(&self, topic: &TopicImage) -> Option<TableSettings> {
         let configs = self.configs(&ConfigResource::Topic(topic.name.clone()))?;
@@ -192,7 +196,8 @@ impl MetadataImage {
         })
     }
 
-    /// The leader of partition 0. An importing topic has no writer, because its records may still be replaced.
+    /// Returns the node that writes the table, which is the leader of partition 0. A topic that is being imported has
+    /// no writer, because its records may still be replaced.
     #[must_use]
     pub fn table_writer(&self, topic: &TopicImage) -> Option<NodeId> {
         let leader = topic.partition(PartitionId::new(0))?.leader;
@@ -200,7 +205,8 @@ impl MetadataImage {
     }
 }
 
-/// Checks the valid configurations of a new or changed topic. `has_store` is about the controller's node.
+/// Checks the table rules for a new or changed topic whose individual configurations are valid. `has_store` is whether
+/// the controller's node has a table store.
 pub(crate) fn check(
     has_store: bool,
     topic: &TopicName,

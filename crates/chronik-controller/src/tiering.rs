@@ -1,11 +1,11 @@
-//! Which topics use tiered storage.
+//! The configurations that determine which topics use tiered storage.
 //!
 //! ```text
 //! off ─ remote.storage.enable=true ─► enabled ─ the controller's node sets STORE ─► tiered
 //!  ▲──────────── remote.storage.enable=false with remote.log.delete.on.disable=true ───┘
 //! ```
-//! Only a topic with [`STORE`] may lack records on its disks. Absent: eviction, which its leaders do, and the
-//! checks of a change (`controller/tiering.rs`).
+//! Records may be evicted from the disks only if the topic has [`STORE`]. Absent: eviction, which the partition leaders
+//! perform, and the validation of changes (`controller/tiering.rs`).
 
 use chronik_types::{ErrorCode, TopicName, Uuid};
 
@@ -14,12 +14,12 @@ use crate::image::MetadataImage;
 use crate::record::ConfigResource;
 use crate::registry_topic::is_true;
 
-/// The topic configuration that turns it on.
+/// The topic configuration that turns tiered storage on.
 pub const ENABLED: &str = "remote.storage.enable";
-/// The topic configuration with the id of the store that has its evicted records. No client sets it, and it is
-/// listed only for one that names it.
+/// The topic configuration with the id of the store that holds the topic's evicted records. Clients cannot set it, and
+/// DescribeConfigs lists it only when it is requested by name.
 pub const STORE: &str = "chronik.remote.store.id";
-/// The topic configuration that ends eviction.
+/// The topic configuration that stops further eviction.
 pub const COPY_DISABLED: &str = "remote.log.copy.disable";
 
 /// The broker configurations that give a tiered topic its defaults.

@@ -1,10 +1,10 @@
-//! Topic configurations: Kafka's names, types, defaults and bounds, and those of the schema registry.
+//! Topic configurations: their names, types, defaults and bounds, as in Kafka, plus the schema registry's
+//! configurations.
 //!
-//! One table, used to judge values here and to answer DescribeConfigs in the server. Documented
-//! exceptions from Kafka are `chronik.durability`, the registry's, an import's, the backup's, tiering's, a table's and,
-//! where it is not set, `min.insync.replicas`
-//! ([`crate::durability::effective_min_isr`]).
-//! Absent: what the values do, which is the log's business.
+//! One table serves both to validate values here and to respond to DescribeConfigs in the server. The documented
+//! differences from Kafka are `chronik.durability`; the configurations of the registry, imports, backups, tiering and
+//! tables; and the default of `min.insync.replicas` ([`crate::durability::effective_min_isr`]). Absent: the effects of
+//! the values, which the log implements.
 
 use chronik_types::ErrorCode;
 
@@ -21,17 +21,17 @@ pub const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
 /// One configuration of a topic.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct TopicConfig {
-    /// Its name.
+    /// The configuration's name.
     pub name: &'static str,
-    /// Whether a change can delete.
+    /// Whether changing the value can delete data.
     pub hazard: Hazard,
-    /// Its type.
+    /// The type of the value.
     pub kind: ConfigType,
-    /// Its default.
+    /// The default value.
     pub default: &'static str,
     /// The broker configuration that gives topics their default.
     pub broker_synonym: Option<&'static str>,
-    /// What it does, for people.
+    /// A human-readable description.
     pub doc: &'static str,
     bounds: Bounds,
 }
@@ -73,7 +73,7 @@ const fn between(min: f64, max: f64) -> Bounds {
 
 const MAX: &str = "9223372036854775807";
 
-/// All of them, sorted by name.
+/// All topic configurations, sorted by name.
 #[rustfmt::skip]
 pub const TOPIC_CONFIGS: &[TopicConfig] = &[
     row("chronik.durability", Keeps, Text, "quorum-fsync", OneOf("quorum-fsync|quorum-memory"), "",
@@ -196,7 +196,7 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
         "Whether a replica outside the ISR can be elected leader as a last resort (unclean election), which can lose records."),
 ];
 
-/// The configuration of a name.
+/// Looks up a topic configuration by name.
 #[must_use]
 pub fn topic_config(name: &str) -> Option<&'static TopicConfig> {
     TOPIC_CONFIGS
@@ -205,7 +205,7 @@ pub fn topic_config(name: &str) -> Option<&'static TopicConfig> {
         .map(|at| &TOPIC_CONFIGS[at])
 }
 
-/// Topic configurations without effect, and the word of the reason why.
+/// The topic configurations that have no effect in Chronik, each with the keyword of the reason.
 const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("compression.lz4.level", "lz4"),
     ("file.delete.delay.ms", "deletion"),
@@ -216,13 +216,13 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
 ];
 
 impl TopicConfig {
-    /// Judges a value, in Kafka's words.
+    /// Validates a value, using Kafka's error messages.
     pub fn validate(&self, value: &str) -> Result<(), ApiError> {
         check_value(self.name, self.kind, self.bounds, value)
             .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))
     }
 
-    /// Whether a topic that does not set it reports its default.
+    /// Whether the default is reported for a topic that does not set this configuration.
     #[must_use]
     pub fn applies_to_all_topics(&self) -> bool {
         let own = [
@@ -237,7 +237,8 @@ impl TopicConfig {
             && !schemas::NAMES.contains(&self.name)
     }
 
-    /// Whether users set it to turn a feature on or to tune it, although only a topic that sets it reports it.
+    /// Whether this is a user-facing configuration that turns on or tunes a feature, but is reported only for topics
+    /// that set it.
     #[must_use]
     pub fn is_optional_feature(&self) -> bool {
         self.name == crate::backup::ENABLED
@@ -246,7 +247,7 @@ impl TopicConfig {
                 && ![table::ERASURES, table::RESUME].contains(&self.name))
     }
 
-    /// Whether it does something here.
+    /// Whether the configuration has an effect in Chronik.
     #[must_use]
     pub fn effect(&self) -> Effect {
         WITHOUT_EFFECT
@@ -257,7 +258,7 @@ impl TopicConfig {
     }
 }
 
-/// Judges the explicitly set configurations of one topic together.
+/// Validates the explicitly set configurations of one topic, individually and in combination.
 pub fn validate_topic<'a>(
     configs: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(), ApiError> {

@@ -1,10 +1,10 @@
-//! Whether a topic is being imported from another cluster, and how that ends.
+//! The state of a topic that is being imported from another cluster, and the promotion that ends the import.
 //!
 //! ```text
 //! created with SOURCE ─ importing ─► SOURCE replaced by PROMOTED, in one change ─► an ordinary topic
 //! ```
-//! No other change begins or ends an import, so a tool that removes unknown configurations promotes nothing.
-//! Absent: what an importing topic refuses, which its partitions enforce.
+//! No other change begins or ends an import, so a tool that removes unknown configurations cannot promote a topic.
+//! Absent: refusing requests to an importing topic, which its partitions do.
 
 use std::collections::BTreeMap;
 
@@ -17,25 +17,29 @@ use crate::registry_topic;
 
 /// The topic configuration that names the origin of an importing topic.
 pub const SOURCE: &str = "chronik.import.source";
-/// The topic configuration that holds a [`Promotion`]. It is listed only for a client that names it.
+/// The topic configuration that holds a [`Promotion`]. DescribeConfigs lists it only when it is requested by name.
 pub const PROMOTED: &str = "chronik.import.promoted";
-/// The first leader epoch of an importing topic. Clients would take its metadata for stale if they have a greater one.
+/// The first leader epoch of an importing topic. Clients that have seen a greater epoch would treat the topic's
+/// metadata as stale.
 pub const LEADER_EPOCH: &str = "chronik.import.leader.epoch";
-/// The source's settings as they were last copied, for the command that copies their changes.
+/// The source topic's settings as they were last copied, so that the migration command can detect and copy later
+/// changes.
 pub const SETTINGS: &str = "chronik.import.settings";
-/// Checksums of the names of the groups whose offsets were copied, for the command that copies their deletion.
+/// Checksums of the names of the groups whose offsets were copied, so that the migration command can detect and copy
+/// their deletion.
 pub const GROUPS: &str = "chronik.import.groups";
-/// All of them. They are state, and are never copied to another topic.
+/// The names of all import configurations. They are state rather than settings, and are never copied to another topic.
 pub const NAMES: [&str; 5] = [SOURCE, PROMOTED, LEADER_EPOCH, SETTINGS, GROUPS];
 const WHILE_IMPORTING: [&str; 3] = [LEADER_EPOCH, SETTINGS, GROUPS];
 
-/// What DescribeConfigs can return as one value.
+/// The size of the largest value that DescribeConfigs can return.
 const VALUE_BYTES_MAX: usize = 32_767;
 const SOURCE_BYTES_MAX: usize = 1_000;
 
 type Configs = BTreeMap<String, String>;
 
-/// What a promoted topic keeps of its import, as `1;<end>,<end>...;<source>`; 1 is the format's version.
+/// The information about its import that a promoted topic keeps, encoded as `1;<end>,<end>...;<source>`; 1 is the
+/// format's version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Promotion {
     /// The former value of [`SOURCE`].
@@ -56,7 +60,7 @@ impl Promotion {
         }
     }
 
-    /// `None` for a value that [`Self::encode`] has not written.
+    /// Returns `None` if the value is not in the format of [`Self::encode`].
     #[must_use]
     pub fn parse(value: &str) -> Option<Self> {
         let (ends, source) = value.strip_prefix("1;")?.split_once(';')?;
@@ -69,7 +73,7 @@ impl Promotion {
 }
 
 impl MetadataImage {
-    /// Whether a topic takes imported batches, and no other writes.
+    /// Whether a topic is being imported, so that it accepts imported batches and no other writes.
     #[must_use]
     pub fn is_importing(&self, topic: &TopicName) -> bool {
         (self.config(&ConfigResource::Topic(topic.clone()), SOURCE)).is_some()
@@ -86,12 +90,13 @@ impl MetadataImage {
     }
 }
 
-/// The records that a topic has from another cluster, where they had other leader epochs.
+/// The range of records that a topic imported from another cluster, where they had different leader epochs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Imported(pub Option<Vec<i64>>);
 
 impl Imported {
-    /// The offset after them. Where that was not recorded, all records count.
+    /// The offset after the partition's last imported record. If the end offsets were not recorded, all records count
+    /// as imported.
     #[must_use]
     pub fn end(&self, partition: i32, high_watermark: i64) -> i64 {
         let recorded = |ends: &Vec<i64>| Some(*ends.get(usize::try_from(partition).ok()?)?);
@@ -147,7 +152,8 @@ pub(crate) fn check_creation(
     Ok(())
 }
 
-/// Checks a change of a topic's configurations. One that replaces them all keeps those of an import.
+/// Validates a change of a topic's configurations. A change that replaces all configurations keeps the import
+/// configurations.
 pub(crate) fn check_change(
     image: &MetadataImage,
     before: &Configs,

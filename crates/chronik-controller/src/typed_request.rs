@@ -20,13 +20,13 @@ use crate::response::{
 
 /// The content of a [`ControllerRequest`].
 pub trait TypedRequest {
-    /// The content of its [`ControllerResponse`].
+    /// The content of the matching [`ControllerResponse`].
     type Response;
 
-    /// The request to submit.
+    /// Converts the content into the request to submit.
     fn into_request(self) -> ControllerRequest;
 
-    /// The content of the response to such a request.
+    /// Extracts the content from the response to this type of request.
     fn response(response: ControllerResponse) -> Self::Response;
 }
 
@@ -90,7 +90,7 @@ typed!(RemoveBroker -> ItemResult<()>, Self(node) => ControllerRequest::RemoveBr
 typed!(AllocateProducerIds -> ItemResult<ProducerIdBlock>,
     Self(node, broker_epoch) => ControllerRequest::AllocateProducerIds { node, broker_epoch });
 
-/// For callers that handle several kinds.
+/// The untyped request is a [`TypedRequest`] too, for callers that handle several kinds.
 impl TypedRequest for ControllerRequest {
     type Response = ControllerResponse;
 

@@ -11,7 +11,7 @@ use m::delete_acls_request::DeleteAclsFilter;
 use super::Client;
 use crate::ClientError;
 
-/// In a filter: any resource type, pattern type, operation or permission.
+/// The filter value that matches any resource type, pattern type, operation or permission.
 const ANY: i8 = 1;
 
 impl Client {
@@ -47,7 +47,7 @@ impl Client {
         })
     }
 
-    /// Creates ACLs; one that exists is no error. After a failure, some may have been created.
+    /// Creates ACLs. An ACL that already exists is not an error. After a failure, some ACLs may have been created.
     pub fn create_acls<'a>(
         &'a self,
         acls: &'a [AclBinding],
@@ -75,7 +75,7 @@ impl Client {
         })
     }
 
-    /// Deletes exactly these ACLs; one that does not exist is no error.
+    /// Deletes exactly these ACLs. An ACL that does not exist is not an error.
     pub fn delete_acls<'a>(
         &'a self,
         acls: &'a [AclBinding],

@@ -1,4 +1,4 @@
-//! Topics, elections and producer ids: calls that any node answers or forwards.
+//! Admin calls for topics, elections and producer ids, which any node serves or forwards.
 
 use std::sync::atomic::Ordering;
 
@@ -21,50 +21,50 @@ use crate::backoff::Retry;
 /// A topic to create.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// How many partitions; the server's default if absent.
+    /// The number of partitions, or `None` for the server's default.
     pub partitions: Option<i32>,
-    /// How many copies; the server's default if absent.
+    /// The replication factor, or `None` for the server's default.
     pub replication_factor: Option<i16>,
-    /// Its own settings.
+    /// The topic-level settings.
     pub configs: Vec<(String, String)>,
 }
 
 /// A topic that was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// Its id, where the server says it.
+    /// The topic's id, if the server reports it.
     pub id: Option<TopicId>,
-    /// How many partitions it has, where the server says it.
+    /// The number of partitions, if the server reports it.
     pub partitions: Option<i32>,
-    /// How many copies, where the server says it.
+    /// The replication factor, if the server reports it.
     pub replication_factor: Option<i16>,
 }
 
-/// What the server gave an idempotent producer.
+/// The id and epoch that the server assigned to an idempotent producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProducerIdentity {
-    /// Its id.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
 }
 
-/// What became of an election that was asked for.
+/// The outcome of a requested leader election for one partition.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Election {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: PartitionId,
-    /// Whether it has the leader that was wanted.
+    /// `Ok` if the partition now has the requested leader.
     pub result: Result<(), ClientError>,
 }
 
 impl Client {
-    /// Asks any node, again and again while failures are retriable; `check` finds the failure
-    /// within an answer.
+    /// Sends a request to any node, and retries while the failure is retriable. `check` turns the response into a
+    /// result.
     pub(super) async fn try_any<R: Request + 'static, T>(
         &self,
         request: &R,
@@ -76,13 +76,13 @@ impl Client {
         let mut first_turn = None;
         loop {
             match self.ask_any(request).await.and_then(&check) {
-                // How long that was tried is of no interest.
+                // The caller gets the underlying error, because the duration of the retries is irrelevant here.
                 Err(error) if is_unknown(&error) => unknown
                     .again(error)
                     .await
                     .map_err(|error| error.root().clone())?,
                 Err(error) => {
-                    // That node may be cut off from the controller.
+                    // The node that responded may be cut off from the controller, so the retry goes to another node.
                     if matches!(
                         error.code(),
                         Some(
@@ -95,7 +95,8 @@ impl Client {
                         self.prefer_another_node();
                     }
                     let retried = retry.again(error).await;
-                    // No other node did better, and one with an empty disk knows less.
+                    // If all retries failed, the client returns to the original node: no other node did better, and a
+                    // node with an empty disk has less metadata.
                     if let (Err(_), Some(turn)) = (&retried, first_turn) {
                         self.0.doubts.store(turn, Ordering::Relaxed);
                     }
@@ -145,7 +146,7 @@ impl Client {
             let mut retry = self.retry();
             let done = loop {
                 match self.delete_once(name).await {
-                    // Deleting does not wait for a topic to appear.
+                    // An unknown topic is not retried, because a deletion should not wait for the topic to appear.
                     Err(error) if !is_unknown(&error) => retry.again(error).await?,
                     done => break done,
                 }
@@ -156,7 +157,8 @@ impl Client {
     }
 
     async fn delete_once(&self, name: &str) -> Result<(), ClientError> {
-        // Either form is dropped where the version has the other.
+        // The topic is named in both the old and the new field; the encoder drops the field that the negotiated version
+        // does not have.
         let request = DeleteTopicsRequest {
             topics: vec![DeleteTopicState {
                 name: Some(name.into()),
@@ -178,7 +180,7 @@ impl Client {
         ClientError::check(ApiKey::DeleteTopics, name, result.error_code, message)
     }
 
-    /// Gives a topic more partitions: `count` in total.
+    /// Increases a topic's number of partitions to `count`.
     pub fn create_partitions<'a>(
         &'a self,
         topic: &'a str,
@@ -187,7 +189,7 @@ impl Client {
         self.submit_partitions(topic, count, false)
     }
 
-    /// As [`Self::create_partitions`]; with `validate_only` it changes nothing.
+    /// Like [`Self::create_partitions`], but changes nothing if `validate_only` is set.
     pub fn submit_partitions<'a>(
         &'a self,
         topic: &'a str,
@@ -215,8 +217,9 @@ impl Client {
         })
     }
 
-    /// Has partitions led by their preferred replica, or, `unclean`, by any replica where nobody
-    /// leads, which may lose records. Without a list: all that need it. What became of each.
+    /// Elects the preferred replica of each partition. With `unclean`, it instead elects any replica of a partition
+    /// that has no leader, which may lose records. If `partitions` is `None`, it covers all partitions that need an
+    /// election. Returns the outcome for each partition.
     pub fn elect_leaders<'a>(
         &'a self,
         unclean: bool,
@@ -291,7 +294,7 @@ fn is_unknown(error: &ClientError) -> bool {
     error.code() == Some(ErrorCode::UnknownTopicOrPartition)
 }
 
-/// The one result that was asked for.
+/// Returns the single result of a request about one item, or an error if the response has none.
 pub(crate) fn first<T>(api: ApiKey, subject: &str, results: Vec<T>) -> Result<T, ClientError> {
     results
         .into_iter()

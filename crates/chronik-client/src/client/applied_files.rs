@@ -1,4 +1,5 @@
-//! Tells a cluster what files have declared, so that no later start applies it again.
+//! Records in the cluster which items of the `chronik.apply` files have been applied, so that a later start does not
+//! apply them again.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::ClientError;
 type Items = BTreeMap<String, String>;
 
 impl Client {
-    /// The salt for the digests of passwords; `None` if no node has `chronik.apply`.
+    /// Returns the salt for password digests, or `None` if no node has `chronik.apply`.
     pub async fn applied_files_salt(&self) -> Result<Option<String>, ClientError> {
         match self.send_applied(Request::default(), Items::new()).await {
             Err(ClientError::Version { .. }) => Ok(None),
@@ -22,7 +23,7 @@ impl Client {
         }
     }
 
-    /// `node` has applied the items at its start; without it, a command has.
+    /// Records that `node` applied these items at its start. `None` means that a command applied them.
     pub async fn record_applied_files(
         &self,
         node: Option<NodeId>,
@@ -35,7 +36,8 @@ impl Client {
         self.send_applied(request, items).await.map(drop)
     }
 
-    /// Records items that a backup's cluster had applied, and releases the nodes whose files wait for a restore.
+    /// Records the items that were applied in the cluster from which a backup was taken, and unblocks the nodes that
+    /// wait for a restore before they apply their files.
     pub async fn record_restore(&self, items: Items) -> Result<(), ClientError> {
         let request = Request {
             is_restore: true,

@@ -1,4 +1,4 @@
-//! Calls about many topics in one request, for copying a cluster.
+//! Calls that cover many topics in one request, used for migrating a cluster.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ type TopicDefaults = (i16, BTreeMap<String, String>);
 type ReplicaCounts = BTreeMap<(String, PartitionId), usize>;
 
 impl Client {
-    /// The newest version of an API that this client shares with some node.
+    /// The newest version of an API that both this client and the first reachable node support.
     pub fn version_of(&self, api: ApiKey) -> BoxFuture<'_, Result<i16, ClientError>> {
         Box::pin(async move {
             let mut last = ClientError::Options("no bootstrap server given");
@@ -33,7 +33,7 @@ impl Client {
         })
     }
 
-    /// The settings of each topic: those with these names, or all.
+    /// Returns the settings of each topic. `names` selects the settings; `None` selects all.
     pub fn configs_of_topics<'a>(
         &'a self,
         topics: &'a [String],
@@ -65,7 +65,7 @@ impl Client {
         })
     }
 
-    /// The groups that have settings of their own, whether they exist or not.
+    /// Lists the groups that have group-level settings, whether or not the groups exist.
     pub fn configured_groups(&self) -> BoxFuture<'_, Result<Vec<String>, ClientError>> {
         Box::pin(async move {
             let request = m::ListConfigResourcesRequest {
@@ -177,7 +177,7 @@ impl Client {
         })
     }
 
-    /// Creates those of these topics that do not exist.
+    /// Creates the given topics, and skips any that already exist.
     pub fn create_missing_topics<'a>(
         &'a self,
         topics: &'a [NewTopic],
@@ -202,7 +202,7 @@ impl Client {
         })
     }
 
-    /// The refusals that creating these topics would get. Creates nothing.
+    /// Returns the errors that creating these topics would cause, without creating them.
     pub fn validate_topics<'a>(
         &'a self,
         topics: &'a [NewTopic],
@@ -230,8 +230,8 @@ impl Client {
         })
     }
 
-    /// The bytes that the leaders of each topic have on their disks; one attempt. A topic is absent unless
-    /// all its leaders say, which they do for a user with Describe on the cluster.
+    /// Returns each topic's size on its leaders' disks in bytes, without retrying. A topic is left out unless all its
+    /// leaders report a size, which requires the Describe permission on the cluster.
     pub fn topic_sizes<'a>(
         &'a self,
         topics: &'a BTreeMap<String, Topic>,

@@ -1,4 +1,4 @@
-//! The positions of many groups, for copying them to another cluster.
+//! Reads and writes the offsets of many groups, for copying them to another cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,15 +18,16 @@ use super::{Client, ListedGroup};
 use crate::lag::{NamedPartition, Positions};
 use crate::{ClientError, Connection};
 
-/// Bounds the response of a coordinator.
+/// The maximum number of groups per request, which bounds the size of a coordinator's response.
 const GROUPS_PER_REQUEST: usize = 100;
-/// Bounds the record batch that a coordinator writes: each offset may have 4 KiB of metadata.
+/// The maximum number of offsets per commit. It bounds the record batch that a coordinator writes, because each offset
+/// may have 4 KiB of metadata.
 const OFFSETS_PER_COMMIT: usize = 200;
-/// Kafka 3.0 added this version of OffsetFetch, which reads many groups at once.
+/// The first version of OffsetFetch that reads many groups at once (Kafka 3.0).
 const MANY_GROUPS_MIN: i16 = 8;
-/// Kafka 2.5 added this one, which can wait for transactions.
+/// The first version of OffsetFetch that has `require_stable` (Kafka 2.5).
 const STABLE_MIN: i16 = 7;
-/// For the ends of a share group's partitions.
+/// How long to wait for the end offsets of a share group's partitions.
 const ENDS_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A committed offset, or the start offset of a share group.
@@ -34,7 +35,7 @@ const ENDS_PATIENCE: Duration = Duration::from_secs(5);
 pub struct Commit {
     /// The next offset to read.
     pub offset: Offset,
-    /// The consumer's own text; Kafka Streams keeps its stream time here.
+    /// The metadata string that the consumer committed; Kafka Streams keeps its stream time here.
     pub metadata: String,
 }
 
@@ -44,8 +45,9 @@ pub type Commits = BTreeMap<NamedPartition, Commit>;
 type ByGroup = Vec<(String, Result<Commits, ClientError>)>;
 
 impl Client {
-    /// The offsets that listed groups have of these topics; one attempt, at all coordinators side by side. With `require_stable`, a group fails with
-    /// UNSTABLE_OFFSET_COMMIT while a transaction holds one of them.
+    /// Returns the offsets that the listed groups have for these topics. All coordinators are queried concurrently,
+    /// without retries. With `require_stable`, a group fails with UNSTABLE_OFFSET_COMMIT while one of its offsets is
+    /// pending in a transaction.
     pub fn commits_of<'a>(
         &'a self,
         groups: &'a [ListedGroup],
@@ -103,8 +105,9 @@ impl Client {
         all
     }
 
-    /// Kafka's stored start offset trails what a share group has accepted. Without a lag, the group is at least
-    /// at the end that the partition had before.
+    /// Returns the start offsets of share groups. The start offset that Kafka stores trails the records that the group
+    /// has accepted. If the group has no lag on a partition, it has therefore reached at least the end offset that was
+    /// read before the lag, and that offset is used.
     async fn start_offsets(
         &self,
         connection: &Connection,
@@ -155,8 +158,8 @@ impl Client {
         .collect())
     }
 
-    /// Sets offsets of a group that has no members. They carry no leader epoch, since another cluster's
-    /// would make consumers reset or stall.
+    /// Sets offsets of a group that has no members. The offsets carry no leader epoch, because an epoch from another
+    /// cluster would make consumers reset or stall.
     pub fn commit_offsets<'a>(
         &'a self,
         group: &'a str,
@@ -226,7 +229,7 @@ async fn committed(
     Ok((groups.map(|(commits, group)| (group.group_id.to_string(), commits))).collect())
 }
 
-/// A response about one group, in the form of the later versions.
+/// Converts a single-group OffsetFetch response to the multi-group form of the later versions.
 fn as_group(name: &Str, response: m::OffsetFetchResponse) -> OffsetFetchResponseGroup {
     let topics = response.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter();

@@ -1,4 +1,4 @@
-//! Settings of topics, nodes and groups: what they are, where they come from, and changing them.
+//! Describes and changes the settings of topics, nodes and groups.
 
 use std::fmt;
 
@@ -21,23 +21,23 @@ use crate::ClientError;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// What has settings.
+/// A resource that has settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConfigTarget {
     /// A topic.
     Topic(String),
     /// One node.
     Broker(NodeId),
-    /// All nodes, where they do not say otherwise.
+    /// The cluster-wide defaults, which apply to every node that does not override them.
     Cluster,
-    /// A group, whether it is there or not.
+    /// A group, which need not exist.
     Group(String),
     /// A subscription to client metrics.
     ClientMetrics(String),
 }
 
 impl ConfigTarget {
-    /// Kafka's number of the type of resource.
+    /// Kafka's code for the resource type.
     pub(super) const fn kind(&self) -> i8 {
         match self {
             Self::Topic(_) => 2,
@@ -72,9 +72,9 @@ impl fmt::Display for ConfigTarget {
 /// A change of one setting.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConfigChange {
-    /// Give it a value.
+    /// Sets the named setting to a value.
     Set(String, String),
-    /// Take its own value away, so that the default counts.
+    /// Removes the named setting's override, so that the default applies.
     Delete(String),
 }
 
@@ -86,16 +86,16 @@ impl ConfigChange {
     }
 }
 
-/// A setting as it is.
+/// A setting with its current value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigEntry {
-    /// Its name.
+    /// The setting's name.
     pub name: String,
-    /// Its value; `None` if it has none or may not be shown.
+    /// The value, or `None` if there is none or it may not be shown.
     pub value: Option<String>,
     /// Where the value comes from.
     pub source: ConfigSource,
-    /// Whether it cannot be changed.
+    /// Whether the setting is read-only.
     pub read_only: bool,
     /// Whether the value is kept secret.
     pub sensitive: bool,
@@ -106,28 +106,28 @@ pub struct ConfigEntry {
 pub struct DocumentedConfig {
     /// The setting.
     pub entry: ConfigEntry,
-    /// What it does.
+    /// The setting's description.
     pub documentation: Option<String>,
-    /// Every value that it could take, the one that applies first.
+    /// The setting's value at each source, in order of precedence.
     pub synonyms: Vec<ConfigEntry>,
 }
 
 /// Where a value comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConfigSource {
-    /// The topic's own.
+    /// Set on the topic.
     Topic,
-    /// Set for one broker while it runs.
+    /// Set dynamically for one broker.
     Broker,
-    /// Set for all brokers while they run.
+    /// Set dynamically for all brokers.
     Cluster,
-    /// The group's own.
+    /// Set on the group.
     Group,
-    /// A broker's file, environment or flags.
+    /// Set in a broker's configuration file, environment or flags.
     Static,
-    /// Nobody set it.
+    /// The built-in default.
     Default,
-    /// Anything else, by Kafka's number.
+    /// Any other source, with Kafka's code for it.
     Other(i8),
 }
 
@@ -144,7 +144,7 @@ impl ConfigSource {
         }
     }
 
-    /// The name for people and scripts.
+    /// The source's name in human-readable and machine-readable output.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Topic => "topic",
@@ -170,7 +170,7 @@ impl Client {
         })
     }
 
-    /// Changes settings of a topic, all or none.
+    /// Changes settings of a topic atomically.
     pub fn alter_topic_configs<'a>(
         &'a self,
         topic: &'a str,
@@ -193,7 +193,7 @@ impl Client {
         })
     }
 
-    /// As [`Self::describe_configs`], with documentation and synonyms.
+    /// Like [`Self::describe_configs`], but with documentation and synonyms.
     pub fn document_configs<'a>(
         &'a self,
         target: &'a ConfigTarget,
@@ -222,7 +222,7 @@ impl Client {
         .await
     }
 
-    /// Fails as [`Self::alter_configs`] would, and changes nothing.
+    /// Returns the error that [`Self::alter_configs`] would return, without changing anything.
     pub fn validate_configs<'a>(
         &'a self,
         target: &'a ConfigTarget,
@@ -231,7 +231,7 @@ impl Client {
         self.submit_configs(target, changes, true)
     }
 
-    /// Changes settings of a target, all or none.
+    /// Changes settings of a target atomically.
     pub fn alter_configs<'a>(
         &'a self,
         target: &'a ConfigTarget,
@@ -264,7 +264,7 @@ impl Client {
                 for addr in &self.0.bootstrap {
                     let sent = async { self.connection_to_any(addr).await?.ask(&request).await };
                     match sent.await.and_then(check) {
-                        // Another broker refuses the request with this code.
+                        // Any broker other than the target refuses the request with this code.
                         Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {}
                         Err(error) if error.is_retriable() => {}
                         done => return done,
@@ -275,7 +275,7 @@ impl Client {
         })
     }
 
-    /// A node's own settings are asked of that node, all else of any.
+    /// Sends a request about a node's own settings to that node, and any other request to any node.
     async fn ask_target<R: Request + 'static, T>(
         &self,
         target: &ConfigTarget,

@@ -8,7 +8,7 @@ use super::Client;
 use super::admin::first;
 use crate::{ClientError, Connection};
 
-/// What a coordinator is responsible for.
+/// The group or transactional id that a coordinator is looked up for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CoordinatorKey<'a> {
     Group(&'a str),
@@ -40,7 +40,7 @@ impl Client {
         }
     }
 
-    /// Connects to the coordinator that any node names; one attempt.
+    /// Looks up the coordinator on any node and connects to it, without retrying.
     pub(crate) async fn coordinator(
         &self,
         key: CoordinatorKey<'_>,
@@ -55,7 +55,7 @@ impl Client {
             ..Default::default()
         };
         let response = match self.ask_any(&request).await {
-            // Before Kafka 3.0 a request has one key, in another field.
+            // Before Kafka 3.0, FindCoordinator takes a single key, in a different field.
             Err(ClientError::Encode { .. }) => self.find_single(key_type, name).await?,
             response => response?,
         };
@@ -63,7 +63,7 @@ impl Client {
         self.connection(&address).await
     }
 
-    /// Returns the response in the form of the later versions.
+    /// Sends a single-key FindCoordinator request, and converts the response to the form of the later versions.
     async fn find_single(
         &self,
         key_type: i8,
@@ -90,7 +90,7 @@ impl Client {
     }
 }
 
-/// The address in a response about one key.
+/// Extracts the coordinator's address from a response for one key.
 pub(crate) fn coordinator_address(
     key: &str,
     response: FindCoordinatorResponse,

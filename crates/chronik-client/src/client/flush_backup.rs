@@ -1,4 +1,4 @@
-//! FlushBackup: has the nodes upload to their backup at once, and waits for them.
+//! FlushBackup: makes the nodes upload to their backup immediately, and waits for the uploads.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::ClientError;
 
 /// The longest wait within one request.
 const SLICE: Duration = Duration::from_secs(10);
-/// What a response may take beyond the wait that was asked for.
+/// The extra time that a response may take beyond the requested wait.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
 fn request(topics: Option<&[String]>) -> Request {
@@ -30,8 +30,8 @@ impl Client {
         self.flush_all(request(None), Duration::ZERO).await;
     }
 
-    /// Begins the upload of these topics on one node at least. False if the cluster has no backup, is
-    /// too old for this request, or refuses it to this user.
+    /// Starts the upload of these topics on at least one node. Returns `false` if the cluster has no backup, is too old
+    /// for this request, or denies the request to this user.
     pub async fn begin_backup_of(&self, topics: &[String]) -> bool {
         let mut calls = JoinSet::new();
         for broker in self.cluster().brokers.values() {
@@ -40,7 +40,8 @@ impl Client {
             let request = request(Some(topics));
             calls.spawn(async move { client.flush_at(&addr, request, Duration::ZERO).await });
         }
-        // The first response decides, so that a node that is down delays no cluster without a backup.
+        // The first response decides, so that a node that is down does not delay the call on a cluster without a
+        // backup.
         while let Some(call) = calls.join_next().await {
             if let Ok(Ok(response)) = call {
                 return response.has_store;
@@ -49,7 +50,8 @@ impl Client {
         false
     }
 
-    /// Waits until the backup has the records that these topics have now. The error says why it may lack some.
+    /// Waits until the backup contains all current records of these topics. The error explains why some records may be
+    /// missing.
     pub fn await_backup_of<'a>(
         &'a self,
         topics: &'a [String],
@@ -78,7 +80,7 @@ impl Client {
         })
     }
 
-    /// Returns the problem of each node that has one.
+    /// Sends the request to every node, and returns a message for each node that had a problem.
     async fn flush_all(&self, request: Request, limit: Duration) -> Vec<String> {
         let mut calls = JoinSet::new();
         let deadline = self.clock().now() + limit;

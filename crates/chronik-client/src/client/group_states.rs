@@ -1,6 +1,8 @@
-//! The members and offsets of many groups, for a list: two requests for every 500 groups of a coordinator.
+//! Fetches the members and offsets of many groups for a listing, with two requests for every 500 groups of a
+//! coordinator.
 //!
-//! All coordinators are asked at the same time and once, so one that is down hides only its own groups.
+//! All coordinators are queried concurrently and without retries, so a coordinator that is down affects only its own
+//! groups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +22,8 @@ use crate::lag::{self, Positions, Progress};
 /// The most groups in one request to a coordinator, which bounds its response.
 const GROUPS_PER_REQUEST: usize = 500;
 
-/// What the coordinators report. A group that is loading, or that the user may not describe, is absent.
+/// The group states that the coordinators reported. A group that is loading, or that the user may not describe, is left
+/// out.
 #[derive(Debug, Default)]
 pub struct GroupStates {
     /// The members and events of each group.

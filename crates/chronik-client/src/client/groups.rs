@@ -1,7 +1,6 @@
-//! Consumer groups, seen from outside: which there are, who is in them, how far they have read.
+//! Admin calls for consumer groups: listing the groups, their members and their offsets.
 //!
-//! Every call goes to the group's coordinator; one that has moved is looked up again. Absent:
-//! being a member.
+//! Every call goes to the group's coordinator, which is looked up again if it has moved. Absent: group membership.
 
 use std::collections::BTreeMap;
 
@@ -17,29 +16,28 @@ use super::admin::first;
 use super::coordinator::CoordinatorKey::Group;
 use crate::ClientError;
 
-/// The last versions of OffsetCommit and OffsetFetch that say topics by name.
+/// The last version of OffsetCommit and OffsetFetch that identifies topics by name.
 pub(super) const BY_NAME_MAX: i16 = 9;
-/// The last version of DescribeGroups in which an unknown group is `Dead`, and no error.
+/// The last version of DescribeGroups that reports an unknown group as `Dead` rather than with an error.
 pub(super) const DESCRIBE_MAX: i16 = 5;
 
 /// A group in a list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedGroup {
-    /// Its name.
+    /// The group's id.
     pub group: String,
-    /// Kafka's name of its state; empty of a server that does not say.
+    /// Kafka's name for the group's state; empty if the server does not report it.
     pub state: String,
-    /// What it is about: `consumer`, `connect`; empty of a group that only has offsets.
+    /// The protocol type, such as `consumer` or `connect`; empty for a group that only has offsets.
     pub protocol_type: String,
-    /// How its members are assigned partitions: `classic`, `consumer`, `share` or `streams`; empty of a
-    /// server that does not say.
+    /// The group type: `classic`, `consumer`, `share` or `streams`; empty if the server does not report it.
     pub group_type: String,
-    /// The node that listed it.
+    /// The node that listed the group, which is its coordinator.
     pub coordinator: NodeId,
 }
 
 impl ListedGroup {
-    /// Whether it has start offsets in place of committed offsets.
+    /// Whether this is a share group, which has start offsets instead of committed offsets.
     pub fn is_share_group(&self) -> bool {
         self.group_type == GroupProtocol::Share.name()
     }
@@ -61,55 +59,55 @@ impl ListedGroup {
 /// A group with its members.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribedGroup {
-    /// Its name.
+    /// The group's id.
     pub group: String,
-    /// Kafka's name of its state; `Dead` of a group that does not exist.
+    /// Kafka's name for the group's state; `Dead` if the group does not exist.
     pub state: String,
-    /// What it is about.
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: String,
     /// `classic`, `consumer` (KIP-848), `share` or `streams`.
     pub group_type: String,
-    /// The protocol its members agreed on, such as an assignor.
+    /// The protocol that the members agreed on, such as an assignor.
     pub protocol: String,
-    /// The address of the node that coordinates it.
+    /// The address of the group's coordinator.
     pub coordinator: String,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<GroupMember>,
-    /// What happened to it lately, the oldest first; `None` of a coordinator that does not tell: a
-    /// Kafka's.
+    /// The group's recent events, oldest first; `None` if the coordinator does not report events, as in Apache Kafka.
     pub events: Option<Vec<GroupEvent>>,
 }
 
 impl DescribedGroup {
-    /// Whether it has start offsets in place of committed offsets, and members that share partitions.
+    /// Whether this is a share group, which has start offsets instead of committed offsets, and whose members share
+    /// partitions.
     pub fn is_share_group(&self) -> bool {
         self.group_type == GroupProtocol::Share.name()
     }
 }
 
-/// Something that happened to a group.
+/// An event in a group's history.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupEvent {
-    /// When.
+    /// The time of the event.
     pub at: Timestamp,
-    /// The generation at that moment; 0 before the first.
+    /// The group's generation at the time; 0 before the first generation.
     pub generation: i32,
-    /// What, in words.
+    /// A human-readable description.
     pub what: String,
 }
 
 /// A member of a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupMember {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// The instance of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
-    /// What its client calls itself.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where its client is.
+    /// The member's host.
     pub host: String,
-    /// What it owns; empty of groups that are not of consumers.
+    /// The member's assigned partitions; empty if the group is not a group of consumers.
     pub assigned: BTreeMap<String, Vec<PartitionId>>,
 }
 
@@ -117,7 +115,7 @@ pub struct GroupMember {
 pub type GroupOffsets = BTreeMap<(String, PartitionId), Offset>;
 
 impl Client {
-    /// All groups, from every node.
+    /// Lists the groups of all nodes.
     pub fn list_groups(&self) -> BoxFuture<'_, Result<Vec<ListedGroup>, ClientError>> {
         Box::pin(async move {
             let mut retry = self.retry();
@@ -145,7 +143,7 @@ impl Client {
         Ok(groups)
     }
 
-    /// One group and its members; a group that does not exist is `Dead`.
+    /// Describes one group and its members. A group that does not exist has the state `Dead`.
     pub fn describe_group<'a>(
         &'a self,
         group: &'a str,
@@ -164,7 +162,8 @@ impl Client {
                     Ok(described)
                 })
                 .await?;
-            // Apache Kafka reports groups of other types as dead here; Chronik does not, with `include_events`.
+            // In DescribeGroups, Apache Kafka reports groups of other types as `Dead`, so the other APIs are tried.
+            // Chronik describes all types when `include_events` is set.
             if found.group_state == "Dead" && found.events.is_none() {
                 if let Some(found) = self.describe_consumer_group(&coordinator, group).await? {
                     return Ok(described(found, coordinator));
@@ -177,7 +176,7 @@ impl Client {
         })
     }
 
-    /// `None` if the group is not a consumer group, or the coordinator has no such groups.
+    /// Returns `None` if the group is not a consumer group, or if the coordinator does not support that group type.
     async fn describe_consumer_group(
         &self,
         coordinator: &str,
@@ -214,7 +213,7 @@ impl Client {
         Ok(described.await?.1)
     }
 
-    /// What a group has committed.
+    /// Returns a group's committed offsets.
     pub fn group_offsets<'a>(
         &'a self,
         group: &'a str,
@@ -222,7 +221,7 @@ impl Client {
         Box::pin(async move { self.fetch_offsets(group, false).await })
     }
 
-    /// What a group has committed, once no open transaction holds offsets of it (`require_stable`).
+    /// Returns a group's committed offsets once none of them is pending in an open transaction (`require_stable`).
     pub fn stable_group_offsets<'a>(
         &'a self,
         group: &'a str,
@@ -258,7 +257,8 @@ impl Client {
                 .map(|(at, offset)| (at, *offset, ""))
                 .collect();
             match self.commit_without_member(group, &commits).await {
-                // A commit without a generation creates a missing group, so this one is a share group.
+                // A commit without a generation would create a missing group, so GROUP_ID_NOT_FOUND means that this is
+                // a share group.
                 Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
                     self.set_share_group_offsets(group, offsets).await
                 }
@@ -355,7 +355,7 @@ impl Client {
     }
 }
 
-/// A group of a response from the coordinator at this address.
+/// Converts a group in a DescribeGroups response. `coordinator` is the address of the node that responded.
 pub(super) fn described(
     group: m::describe_groups_response::DescribedGroup,
     coordinator: String,
@@ -425,7 +425,7 @@ pub(super) fn committed(
     Ok(offsets)
 }
 
-/// What a consumer's assignment says; empty where it says nothing that can be read.
+/// Decodes a consumer's assignment. The result is empty if the assignment cannot be decoded.
 fn assigned(assignment: &bytes::Bytes) -> BTreeMap<String, Vec<PartitionId>> {
     let read = decode_assignment(assignment, Limits::default()).unwrap_or_default();
     let topics = read.assigned_partitions.into_iter().map(|topic| {

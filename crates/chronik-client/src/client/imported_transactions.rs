@@ -1,4 +1,4 @@
-//! Reads the last outcomes of many transactional ids, and gives them to another cluster.
+//! Reads the outcome of the last transaction of many transactional ids, and imports the outcomes into another cluster.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::ClientError;
 
 const IDS_PER_REQUEST: usize = 1_000;
 
-/// A transactional id with the outcome of its last transaction, if that has one.
+/// A transactional id with the outcome of its last transaction, if that transaction has ended.
 #[derive(Clone, Debug)]
 pub struct EndedTransaction(ImportedTransaction);
 
@@ -25,7 +25,7 @@ impl EndedTransaction {
         &self.0.transactional_id
     }
 
-    /// The same id as if it had begun no transaction, so that no commit can be repeated.
+    /// Resets the id to the state of having begun no transaction, so that no commit can be repeated.
     #[must_use]
     pub fn without_outcome(mut self) -> Self {
         (self.0.transaction_state, self.0.transaction_start_time_ms) = ("Empty".into(), -1);
@@ -34,7 +34,8 @@ impl EndedTransaction {
 }
 
 impl Client {
-    /// An ongoing transaction has no outcome; one attempt.
+    /// Reads the last outcome of each listed transactional id, without retrying. An id with an ongoing transaction is
+    /// returned without an outcome.
     pub fn ended_transactions<'a>(
         &'a self,
         listed: &'a [ListedTransaction],
@@ -95,7 +96,8 @@ impl Client {
         Ok(ended)
     }
 
-    /// Returns the ids that this cluster keeps as they are, because they were used here since.
+    /// Imports the transactional ids. Returns the ids that this cluster left unchanged because they have been used on
+    /// it in the meantime.
     pub fn import_transactions<'a>(
         &'a self,
         transactions: &'a [EndedTransaction],
@@ -113,7 +115,8 @@ impl Client {
         })
     }
 
-    /// Each node takes the ids that it coordinates. Those that none has taken stay in `pending`.
+    /// Sends the pending ids to all nodes, and each node imports the ids that it coordinates. Ids that no node accepted
+    /// stay in `pending`.
     async fn import_once(
         &self,
         pending: &mut Vec<EndedTransaction>,
@@ -122,7 +125,7 @@ impl Client {
         let (api, Some(first)) = (ApiKey::ImportTransactions, pending.first()) else {
             return Ok(());
         };
-        // This creates the coordinators' topic.
+        // The coordinator look-up creates the transaction state topic.
         self.coordinator(Transaction(first.id())).await?;
         let cluster = self.refresh(Some(&[]), IfMissing::Fail).await?;
         let request = &m::ImportTransactionsRequest {

@@ -1,6 +1,6 @@
-//! Calls about a partition's log, which only its leader answers.
+//! Calls about a partition's log, which only the partition's leader serves.
 //!
-//! A leader that has moved is looked up again and the call repeated; all of them bear that.
+//! If the leader has moved, it is looked up again and the call is repeated. All of these calls are safe to repeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,99 +28,100 @@ use crate::ClientError;
 use crate::backoff::Retry;
 use crate::lag::{LogBounds, NamedPartition};
 
-/// A position in a partition, described.
+/// A position to look up in a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OffsetSpec {
-    /// The first offset that is still there.
+    /// The log start offset.
     Earliest,
-    /// After the last record that consumers may see.
+    /// The offset after the last record that consumers may see.
     Latest,
     /// The record with the greatest timestamp.
     MaxTimestamp,
-    /// The first record that is not older than this.
+    /// The first record at or after this time.
     At(Timestamp),
 }
 
 impl OffsetSpec {
-    /// As ListOffsets names it.
+    /// The value of the `timestamp` field in a ListOffsets request.
     pub fn timestamp(self) -> i64 {
         match self {
             Self::Latest => -1,
             Self::Earliest => -2,
             Self::MaxTimestamp => -3,
-            // Before 1970 there is nothing, and the numbers below zero mean something else.
+            // Times before 1970 are clamped to 0, because no record is that old and negative values have special
+            // meanings.
             Self::At(time) => time.as_millis().max(0),
         }
     }
 }
 
-/// A position in a partition, found.
+/// The result of looking up a position in a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListedOffset {
-    /// Where it is.
+    /// The offset.
     pub offset: Offset,
-    /// The time of the record there, where one was looked for.
+    /// The record's timestamp, if the look-up was by time.
     pub timestamp: Option<Timestamp>,
-    /// The leader epoch of the record there, where it is known.
+    /// The record's leader epoch, if it is known.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-/// What a partition's leader tells of its log.
+/// The storage details that a partition's leader reports for its log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PartitionStorage {
-    /// Bytes on its disk.
+    /// The log's size on the leader's disk, in bytes.
     pub size: u64,
-    /// How compacted it is; `None` where the topic is not compacted.
+    /// The compaction state; `None` if the topic is not compacted.
     pub compaction: Option<CompactionState>,
-    /// What retention takes next; `None` where nothing goes by itself.
+    /// The segment that retention deletes next; `None` if retention deletes nothing.
     pub next_deletion: Option<NextDeletion>,
-    /// Bytes in the store, including those that are on the disk too; `None` where the topic is not tiered.
+    /// The bytes in the store, including those that are also on disk; `None` if the topic is not tiered.
     pub remote_size: Option<u64>,
-    /// The first offset on its disk; `None` where the topic is not tiered.
+    /// The first offset on the leader's disk; `None` if the topic is not tiered.
     pub local_start: Option<Offset>,
 }
 
-/// How compacted a partition's log is.
+/// The compaction state of a partition's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CompactionState {
-    /// Compaction has been below this offset.
+    /// The offset below which the log has been compacted.
     pub upto: Offset,
-    /// Bytes of closed segments below it.
+    /// The bytes of closed segments below `upto`.
     pub clean_bytes: u64,
-    /// Bytes of closed segments above it.
+    /// The bytes of closed segments above `upto`.
     pub dirty_bytes: u64,
-    /// When compaction last ended, if it did since the node's start.
+    /// When the last compaction ended, if one has ended since the node started.
     pub last: Option<Timestamp>,
-    /// Why the log is not compacted any more, if it was found damaged.
+    /// The reason why the log is no longer compacted, if it was found to be damaged.
     pub uncleanable: Option<String>,
-    /// How far the compaction under way is, if there is one.
+    /// The progress of the running compaction, if there is one.
     pub running: Option<CompactionProgress>,
 }
 
-/// How far a compaction is.
+/// The progress of a compaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CompactionProgress {
-    /// Bytes that it has read.
+    /// The bytes read so far.
     pub read_bytes: u64,
-    /// Bytes that it will have read at its end, as far as it knows.
+    /// The estimated total number of bytes to read.
     pub total_bytes: u64,
 }
 
-/// The segment that retention takes next.
+/// The segment that retention deletes next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NextDeletion {
-    /// Where the log begins then.
+    /// The log start offset after the deletion.
     pub upto: Offset,
-    /// Bytes of the segment.
+    /// The segment's size in bytes.
     pub bytes: u64,
-    /// When it is too old; `None` if age does not matter.
+    /// When the segment expires; `None` without time-based retention.
     pub due: Option<Timestamp>,
-    /// After how many further bytes the log is too large; `None` if size does not matter.
+    /// How many more bytes the log can grow before the segment is deleted; `None` without size-based retention.
     pub after_bytes: Option<u64>,
 }
 
 impl Client {
-    /// Finds positions in some partitions of a topic; `None` where no record is as asked.
+    /// Looks up positions in some partitions of a topic. A partition maps to `None` if no record matches.
     pub fn list_offsets<'a>(
         &'a self,
         topic: &'a str,
@@ -132,7 +133,8 @@ impl Client {
         })
     }
 
-    /// As [`Self::list_offsets`]. With `read_committed`, a partition ends at its last stable offset.
+    /// Like [`Self::list_offsets`], but with an isolation level. With `read_committed`, a partition ends at its last
+    /// stable offset.
     pub fn list_offsets_with<'a>(
         &'a self,
         topic: &'a str,
@@ -207,8 +209,8 @@ impl Client {
         }
     }
 
-    /// The bounds of partitions, as far as their leaders report them within `patience`. All leaders are
-    /// asked at the same time, so one that is down hides no other. Partitions that do not exist are absent.
+    /// Returns the start and end offsets that the partitions' leaders report within `patience`. All leaders are queried
+    /// concurrently, so a leader that is down does not affect the others. Partitions that do not exist are left out.
     pub fn log_bounds(
         &self,
         partitions: BTreeSet<NamedPartition>,
@@ -233,7 +235,7 @@ impl Client {
         })
     }
 
-    /// One position in each partition that has a leader. `absent` gets those that do not exist.
+    /// Looks up one position in each partition that has a leader. Partitions that do not exist are added to `absent`.
     async fn positions(
         &self,
         mut missing: BTreeSet<NamedPartition>,
@@ -251,12 +253,12 @@ impl Client {
                 && retry.again(error).await.is_ok()
             {}
         };
-        // The responses so far count, also if another leader does not respond.
+        // On a timeout, the positions found so far are returned, even if some leader has not responded.
         let _ = tokio::time::timeout(patience, asked).await;
         found
     }
 
-    /// Removes from `missing` the partitions that are found, and those that have no leader to ask.
+    /// Makes one attempt, and removes from `missing` the partitions that were found or that have no leader.
     async fn positions_once(
         &self,
         missing: &mut BTreeSet<NamedPartition>,
@@ -315,7 +317,7 @@ impl Client {
         })
     }
 
-    /// Asks the node at an address for one position in some partitions of each topic.
+    /// Sends one ListOffsets request for these partitions to the node at `addr`.
     pub(super) async fn positions_at(
         &self,
         addr: &str,
@@ -340,8 +342,8 @@ impl Client {
         self.connection(addr).await?.ask(&request).await
     }
 
-    /// Deletes the records of a partition before `offset`, or all there are; gives the offset
-    /// of the first one left.
+    /// Deletes a partition's records before `offset`, or all of its records if `offset` is `None`. Returns the new log
+    /// start offset.
     pub fn delete_records<'a>(
         &'a self,
         topic: &'a str,
@@ -362,8 +364,8 @@ impl Client {
         })
     }
 
-    /// Deletes the records of partitions before these offsets, with one request to each leader at the same time.
-    /// Returns the first offsets that are left of the partitions for which that succeeded.
+    /// Deletes the records of partitions before these offsets, with one concurrent request per leader. Returns the new
+    /// log start offset of each partition for which the deletion succeeded.
     pub fn try_delete_records<'a>(
         &'a self,
         topic: &'a str,
@@ -396,7 +398,7 @@ impl Client {
         })
     }
 
-    /// One DeleteRecords request. `None` stands for the high watermark.
+    /// Sends one DeleteRecords request. An offset of `None` stands for the high watermark.
     async fn ask_to_delete(
         &self,
         addr: &str,
@@ -432,8 +434,8 @@ impl Client {
         Ok(Offset::new(result.low_watermark))
     }
 
-    /// What the leaders of a topic's partitions tell of their logs, one attempt. Nodes that cannot
-    /// say are left out, and a Kafka tells sizes only.
+    /// Returns the storage details that the leaders of a topic's partitions report, without retrying. Nodes that fail
+    /// to report are left out, and Apache Kafka reports only sizes.
     pub fn partition_storage<'a>(
         &'a self,
         topic: &'a str,

@@ -1,6 +1,6 @@
-//! Plans the reset of a group's offsets, for the command and for the console. Nothing is committed here.
+//! Plans the reset of a group's offsets for the CLI and the console. Nothing is committed here.
 //!
-//! An offset outside its partition moves to the nearest end, as in Kafka's tool.
+//! An offset that is out of range is clamped to the partition's start or end, as in Kafka's tool.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,22 @@ use super::{Client, GroupOffsets, IfMissing, OffsetSpec};
 use crate::lag::NamedPartition;
 use crate::{ClientError, Topic};
 
-/// Where a group is to continue.
+/// The position to reset a group's offsets to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ResetTarget {
-    /// At the log start.
+    /// The log start offset.
     Earliest,
-    /// At the high watermark.
+    /// The high watermark.
     Latest,
-    /// At this offset.
+    /// A specific offset.
     Offset(i64),
-    /// At the first record at or after this time, or else at the end.
+    /// The first record at or after this time, or the end of the partition if there is none.
     Time(Timestamp),
-    /// This many offsets after the committed one. A partition without a commit is left out.
+    /// The committed offset, shifted by this amount. A partition without a committed offset is left out.
     Shift(i64),
 }
 
-/// A topic, and those of its partitions that are reset; `None` is all of them.
+/// A topic and the partitions of it to reset; `None` means all partitions.
 pub type ResetScope = (String, Option<Vec<PartitionId>>);
 
 /// The new offsets of a group.
@@ -43,16 +43,17 @@ pub struct ResetPlan {
 pub struct PlannedOffset {
     /// The offset that the group has now.
     pub committed: Option<Offset>,
-    /// What the target means here; it may be outside the partition.
+    /// The offset that the target resolves to, which may be out of range.
     pub requested: i64,
-    /// The nearest offset that the partition has.
+    /// The requested offset, clamped to the partition's range.
     pub offset: Offset,
     /// The group's lag after the reset.
     pub lag: i64,
 }
 
 impl Client {
-    /// Plans a reset of the partitions in `scope`, or without one of all that the group has committed.
+    /// Plans a reset of the partitions in `scope`. Without a scope, it covers all partitions for which the group has a
+    /// committed offset.
     pub fn plan_reset<'a>(
         &'a self,
         group: &'a str,
@@ -115,7 +116,8 @@ impl Client {
 }
 
 impl ResetTarget {
-    /// `found` is the offset of the target's time, if a record is that new.
+    /// Resolves the target for one partition. `found` is the offset of the first record at or after the target's time,
+    /// if there is such a record.
     fn apply(
         self,
         committed: Option<Offset>,
@@ -141,8 +143,8 @@ impl ResetTarget {
 
 type Partitions = BTreeMap<String, Vec<PartitionId>>;
 
-/// The committed partitions that exist, and the others: a topic may have been deleted, or created again
-/// with fewer partitions.
+/// Splits the partitions with a committed offset into existing and missing ones. A topic may have been deleted, or
+/// recreated with fewer partitions.
 fn existing(
     committed: &GroupOffsets,
     topics: &BTreeMap<String, Topic>,

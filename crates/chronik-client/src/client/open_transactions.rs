@@ -1,11 +1,11 @@
-//! Finds the open transactions of partitions, and those among them that no coordinator will end.
+//! Finds the open transactions of partitions, and identifies the hanging ones, which no coordinator will end.
 //!
 //! ```text
 //! DescribeProducers ─► ListTransactions, DescribeTransactions ─► DescribeProducers again
 //! ```
-//! A coordinator has a partition in a transaction from before the first record until after the marker.
+//! A coordinator lists a partition in a transaction from before the first record until after the marker.
 //! A transaction is therefore hanging, whatever its age, if it is open at the same offset both before and
-//! after the coordinators reported that they do not have it. A transaction is never called hanging while
+//! after the coordinators reported that they do not know it. A transaction is never reported as hanging while
 //! a coordinator is unavailable.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,13 +23,13 @@ use super::producers::Wanted;
 use super::{ActiveProducer, Client, DescribedTransaction, IfMissing, TransactionFilter};
 use crate::{ClientError, Cluster};
 
-/// How long each step waits for a node, so that an unreachable node does not hide the others.
+/// How long each step waits for a node, so that an unreachable node does not block the results of the others.
 const STEP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The result of a search for open transactions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct OpenTransactions {
-    /// Sorted by topic, partition and start offset.
+    /// The open transactions, sorted by topic, partition and start offset.
     pub open: Vec<OpenTransaction>,
     /// The partitions whose leader could not be queried, or whose open transactions could not be
     /// compared with the coordinators'. They may have a hanging transaction.
@@ -45,26 +45,26 @@ pub struct OpenTransaction {
     pub topic: String,
     /// The partition.
     pub partition: PartitionId,
-    /// Its producer, as the partition's leader describes it.
+    /// The transaction's producer, as the partition's leader describes it.
     pub producer: ActiveProducer,
-    /// The offset of its first record.
+    /// The offset of the transaction's first record.
     pub start_offset: Offset,
-    /// Whether it is the partition's earliest open transaction, where `read_committed` consumers stop.
+    /// Whether this is the partition's earliest open transaction, at which `read_committed` consumers stop.
     pub holds_last_stable_offset: bool,
-    /// The transactional id that has its producer id.
+    /// The transactional id that the producer id belongs to.
     pub transactional_id: Option<String>,
-    /// When it started, if a coordinator manages it.
+    /// When the transaction started, if a coordinator manages it.
     pub started: Option<Timestamp>,
-    /// Why no coordinator will end it.
+    /// The reason why no coordinator will end the transaction, if it is hanging.
     pub hanging: Option<HangingReason>,
 }
 
 /// Why a transaction is hanging.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HangingReason {
-    /// No transactional id has the producer id.
+    /// The producer id belongs to no transactional id.
     UnknownProducer,
-    /// The coordinator does not have the partition in the producer's transaction.
+    /// The coordinator does not list the partition in the producer's transaction.
     PartitionNotInTransaction,
 }
 
@@ -79,10 +79,10 @@ impl fmt::Display for HangingReason {
     }
 }
 
-/// What the coordinators have for some producer ids.
+/// The transactions that the coordinators report for some producer ids.
 struct Coordinated {
     transactions: BTreeMap<ProducerId, DescribedTransaction>,
-    /// Set if a producer id may be missing although a coordinator has it.
+    /// The reason why a producer id that a coordinator knows may be missing from `transactions`.
     incomplete: Option<&'static str>,
 }
 
@@ -104,7 +104,8 @@ impl Client {
             let mut partitions: BTreeSet<_> = partitions.collect_btree();
             let mut found = OpenTransactions::default();
             if topic.is_none() {
-                // A periodic health check would otherwise fill the audit log with denials.
+                // Unreadable topics are skipped, because a periodic health check would otherwise fill the audit log
+                // with denials.
                 let unreadable = self.unreadable_topics().await?;
                 for key in partitions.iter().filter(|key| unreadable.contains(&key.0)) {
                     found.leave_unchecked(key.clone(), "this user may not read the topic");
@@ -144,7 +145,7 @@ impl Client {
             ..MetadataRequest::default()
         };
         let topics = self.ask_any(&request).await?.topics.into_iter();
-        // A negative number means that the broker has not said.
+        // A negative value means that the broker did not report the authorized operations.
         let unreadable = topics.filter(|topic| {
             let operations = topic.topic_authorized_operations;
             operations >= 0 && operations & READ == 0
@@ -154,7 +155,8 @@ impl Client {
             .collect_btree())
     }
 
-    /// What the leaders report. Partitions without a report are added to `found.unchecked`.
+    /// Returns the open transactions that the leaders report. Partitions without a report are added to
+    /// `found.unchecked`.
     async fn open_in(
         &self,
         cluster: &Cluster,
@@ -201,8 +203,8 @@ impl Client {
         })
     }
 
-    /// ListTransactions silently omits the ids of offline shards, and ids that the caller may
-    /// not describe. `before` is the metadata from before the list was requested.
+    /// Returns a reason why the ListTransactions result may be incomplete: that API silently omits the ids of offline
+    /// shards, and ids that the caller may not describe. `before` is the metadata from before the list was requested.
     async fn why_list_is_incomplete(
         &self,
         before: Result<Arc<Cluster>, ClientError>,
@@ -233,7 +235,7 @@ impl Client {
                 "a partition of __transaction_state has just changed its leader",
             ));
         }
-        // Metadata also names a leader that cannot use its log.
+        // Each partition is probed, because the metadata also names leaders that cannot use their logs.
         let shards = shards
             .iter()
             .map(|(id, ..)| (TRANSACTION_STATE.to_owned(), *id));
@@ -255,7 +257,8 @@ impl OpenTransactions {
             .get_or_insert_with(|| reason.to_owned());
     }
 
-    /// Adds the transactions of `after`, with what the coordinators reported between the two.
+    /// Adds the transactions in `after`, and classifies them by what the coordinators reported between `before` and
+    /// `after`.
     fn compare(
         &mut self,
         before: &[OpenTransaction],
@@ -272,7 +275,7 @@ impl OpenTransactions {
                     let described = coordinated.transactions.get(&open.producer.identity.id);
                     open.transactional_id = described.map(|d| d.transactional_id.clone());
                     match (described, coordinated.incomplete) {
-                        // It started after the first step, so the coordinators' report may predate it.
+                        // The transaction started after the first step, so the coordinators' report may predate it.
                         _ if !is_same => {}
                         (Some(d), _) if d.partitions.contains(&open.key()) => {
                             open.started = d.started

@@ -1,7 +1,7 @@
 //! Cluster operations (OperateCluster, DescribeOperations) and feature levels.
 //!
-//! Any node serves them, so a request goes on to the next node if one is unreachable, has no
-//! controller, or is too old. If all are too old, or are Kafka, the error is [`ClientError::Version`].
+//! Any node serves these requests, so the client moves on to the next node if a node is unreachable, has no controller,
+//! or is too old. If all nodes are too old or run Apache Kafka, the error is [`ClientError::Version`].
 
 mod backup;
 mod json;
@@ -27,8 +27,8 @@ pub use state::{DrainState, MoveProgress, NodeState, Operations};
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Client {
-    /// Submits an operation, or with `dry_run` only has it planned. A refusal by the controller is
-    /// part of the plan, not an error.
+    /// Submits an operation, or only plans it if `dry_run` is set. A refusal by the controller is returned as part of
+    /// the plan, not as an error.
     pub fn operate<'a>(
         &'a self,
         operation: &'a Operation,
@@ -59,7 +59,7 @@ impl Client {
         })
     }
 
-    /// What is left of a rebalance that was accepted although its response was lost.
+    /// Returns the remaining moves of a rebalance that was accepted although its response was lost.
     async fn running_rebalance(&self) -> Result<Option<Plan>, ClientError> {
         let moves = self.describe_operations(true).await?.moves.into_iter();
         let moves = moves.filter(MoveProgress::is_rebalance);
@@ -87,7 +87,7 @@ impl Client {
         })
     }
 
-    /// As [`Self::describe_operations`], but sends each node at most one request.
+    /// Like [`Self::describe_operations`], but sends each node at most one request.
     pub fn poll_operations(
         &self,
         include_moves: bool,
@@ -104,14 +104,15 @@ impl Client {
             let known = self.cluster();
             let mut nodes = described.nodes.iter();
             if nodes.any(|(id, node)| !node.fenced && !known.brokers.contains_key(id)) {
-                // A long wait may outlast the nodes that were known. After a failure the next poll tries again.
+                // The metadata is refreshed, because all known nodes may be replaced during a long wait. If the refresh
+                // fails, the next poll tries again.
                 let _ = self.refresh(Some(&[]), IfMissing::Fail).await;
             }
             Ok(described)
         })
     }
 
-    /// The nodes and moves as the node at an address knows them, even without a controller.
+    /// Returns the nodes and moves as the node at `addr` sees them, even if it has no controller.
     pub fn operations_at<'a>(
         &'a self,
         addr: &'a str,
@@ -150,7 +151,7 @@ impl Client {
         })
     }
 
-    /// Finalises levels of features, all or none. With `dry_run` it only checks that this is possible.
+    /// Finalises feature levels atomically. With `dry_run`, it only checks that this is possible.
     pub fn finalise_levels<'a>(
         &'a self,
         levels: &'a [(&'a str, i16)],
@@ -176,8 +177,9 @@ impl Client {
         })
     }
 
-    /// Sends a request to one node after another until a response is final. `on_failure` sees each
-    /// failure that made it go on; the result is the first of the most informative ones.
+    /// Sends a request to one node after another until it gets a final response. `on_failure` is called for each
+    /// failure that leads to trying the next node. If all nodes fail, the most informative error is returned, or the
+    /// first of several equally informative ones.
     async fn ask_in_turn<R: Request + 'static, T>(
         &self,
         request: &R,
@@ -213,7 +215,8 @@ impl Client {
     }
 }
 
-/// A node's response says more about the cluster than its version, and that more than its silence.
+/// Ranks errors by how much they reveal about the cluster: a refusal ranks above a version mismatch, which ranks above
+/// no response.
 const fn informativeness(error: &ClientError) -> u8 {
     match error {
         ClientError::Refused { .. } => 3,

@@ -25,15 +25,15 @@ use crate::{ClientError, Cluster};
 /// A producer that a partition has state for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ActiveProducer {
-    /// Its id, and its latest epoch in this partition.
+    /// The producer's id and its latest epoch in this partition.
     pub identity: ProducerIdentity,
-    /// The sequence number of its last record.
+    /// The sequence number of the producer's last record.
     pub last_sequence: Option<Sequence>,
-    /// The timestamp of its last batch.
+    /// The timestamp of the producer's last batch.
     pub last_timestamp: Option<Timestamp>,
-    /// The coordinator epoch of its last marker.
+    /// The coordinator epoch of the producer's last transaction marker.
     pub coordinator_epoch: Option<i32>,
-    /// The first offset of its open transaction.
+    /// The first offset of the producer's open transaction.
     pub transaction_start: Option<Offset>,
 }
 
@@ -57,7 +57,8 @@ impl ActiveProducer {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wanted {
     All,
-    /// Those with an open transaction. Kafka and earlier releases return all.
+    /// Only producers with an open transaction. Apache Kafka and earlier Chronik releases ignore this filter and return
+    /// all producers.
     InTransactions,
 }
 
@@ -94,7 +95,7 @@ impl Client {
         })
     }
 
-    /// Sends one request to each leader, all at once. Every partition has a result after `limit`.
+    /// Sends one request to each leader concurrently. Returns a result or an error for every partition within `limit`.
     pub(super) async fn producers_once(
         &self,
         cluster: &Cluster,
@@ -128,7 +129,7 @@ impl Client {
         described
     }
 
-    /// `partitions` is sorted by topic.
+    /// Sends DescribeProducers to the node at `addr`. `partitions` must be sorted by topic.
     async fn producers_at(
         &self,
         addr: &str,
@@ -150,7 +151,7 @@ impl Client {
     /// Writes an abort marker to one partition, without the coordinator. This breaks the atomicity of
     /// a transaction that a coordinator still manages; see [`Self::open_transactions`].
     ///
-    /// One attempt only: a repeated marker could abort the producer's next transaction.
+    /// The request is not retried, because a repeated marker could abort the producer's next transaction.
     pub fn write_abort_marker<'a>(
         &'a self,
         topic: &'a str,
@@ -168,7 +169,7 @@ impl Client {
                         name: topic.into(),
                         partition_indexes: vec![partition.get()],
                     }],
-                    // A higher epoch than the partition's would fence the real coordinator.
+                    // A coordinator epoch above the one that the partition knows would fence the real coordinator.
                     coordinator_epoch: coordinator_epoch.unwrap_or(0),
                     transaction_version: 0,
                 }],

@@ -16,7 +16,7 @@ use crate::ClientError;
 /// `None` for that type's default.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
-/// Limits by Kafka's names, such as `producer_byte_rate`.
+/// Quota limits, keyed by Kafka's names such as `producer_byte_rate`.
 pub type QuotaLimits = BTreeMap<String, f64>;
 
 impl Client {
@@ -47,7 +47,7 @@ impl Client {
         })
     }
 
-    /// Sets the limits that have a value, and deletes the others.
+    /// Sets the listed limits that have a value, and deletes the listed limits that have `None`.
     pub fn alter_quota<'a>(
         &'a self,
         entity: &'a QuotaEntity,
@@ -56,7 +56,7 @@ impl Client {
         self.submit_quota(entity, limits, false)
     }
 
-    /// As [`Self::alter_quota`]; with `validate_only` it changes nothing.
+    /// Like [`Self::alter_quota`], but changes nothing if `validate_only` is set.
     pub fn submit_quota<'a>(
         &'a self,
         entity: &'a QuotaEntity,

@@ -1,4 +1,4 @@
-//! What the client's user may do, found out without changing anything.
+//! Checks the permissions of the client's user without changing anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,22 +11,23 @@ use m::metadata_request::MetadataRequestTopic;
 use super::Client;
 use crate::ClientError;
 
-/// Kafka 2.3 added this version of Metadata, which has the rights on topics.
+/// The first version of Metadata that reports the authorized operations of topics (Kafka 2.3).
 const RIGHTS_MIN: i16 = 8;
 
-/// The operations that are allowed on a resource, with a bit for each code.
+/// The operations that are allowed on a resource, with one bit for each ACL operation code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rights(i32);
 
 impl Rights {
-    /// Whether the operation with this code is denied. False if the server did not say.
+    /// Whether the operation with this code is denied. Returns `false` if the server did not report the authorized
+    /// operations.
     pub const fn lacks(self, operation: i8) -> bool {
         self.0 != i32::MIN && self.0 & (1 << (operation & 31)) == 0
     }
 }
 
 impl Client {
-    /// The rights on topics, which need not exist.
+    /// Returns the user's permissions on these topics, which need not exist.
     pub fn topic_rights<'a>(
         &'a self,
         topics: &'a [String],
@@ -55,7 +56,8 @@ impl Client {
         })
     }
 
-    /// The rights on the cluster. Without Describe on it, the server reports none.
+    /// Returns the user's permissions on the cluster. Without the Describe permission on the cluster, the server
+    /// reports none.
     pub fn cluster_rights(&self) -> BoxFuture<'_, Result<Rights, ClientError>> {
         Box::pin(async move {
             let request = m::DescribeClusterRequest {
@@ -71,7 +73,7 @@ impl Client {
         })
     }
 
-    /// This client as the cluster sees it; `None` if the broker does not say.
+    /// Returns this client's principal as the cluster sees it, or `None` if the broker does not report it.
     pub fn own_principal(&self) -> BoxFuture<'_, Result<Option<Principal>, ClientError>> {
         Box::pin(async move {
             let request = m::DescribeClusterRequest {
@@ -94,7 +96,8 @@ impl Client {
     /// Whether this user may describe a group that no ACL names, and so probably all groups.
     pub fn may_describe_any_group(&self) -> BoxFuture<'_, Result<bool, ClientError>> {
         Box::pin(async move {
-            // Any node checks the right first. FindCoordinator could create `__consumer_offsets`.
+            // Every node checks the permission before anything else, so the coordinator is not needed. FindCoordinator
+            // is avoided because it could create `__consumer_offsets`.
             let request = m::DescribeGroupsRequest {
                 groups: vec![Str::from_static("__no_such_group")],
                 ..Default::default()
@@ -107,7 +110,7 @@ impl Client {
         })
     }
 
-    /// Those of these transactional ids that this user may not describe. They need not exist.
+    /// Returns the transactional ids among `ids` that this user may not describe. The ids need not exist.
     pub fn hidden_transactions<'a>(
         &'a self,
         ids: &'a [String],
@@ -128,8 +131,8 @@ impl Client {
         })
     }
 
-    /// The topics that the brokers have logs of, also those that this user may not describe. It needs Describe on
-    /// the cluster; one attempt.
+    /// Lists the topics that have logs on the brokers, including topics that this user may not describe. Requires the
+    /// Describe permission on the cluster, and does not retry.
     pub fn stored_topics(&self) -> BoxFuture<'_, Result<BTreeSet<String>, ClientError>> {
         Box::pin(async move {
             let (api, cluster) = (ApiKey::DescribeLogDirs, self.cluster());
@@ -140,7 +143,7 @@ impl Client {
             let lists = cluster.brokers.values().map(|broker| async move {
                 let response = self.connection(&broker.addr).await?.ask(request).await?;
                 ClientError::check(api, "", response.error_code, None)?;
-                // Before Kafka 3.2 a refusal has no error code.
+                // Before Kafka 3.2, a denied request returns an empty result without an error code.
                 let denied = response
                     .results
                     .is_empty()
@@ -154,13 +157,14 @@ impl Client {
         })
     }
 
-    /// Whether this user has Read on a group, which committing its offsets needs.
+    /// Whether this user has the Read permission on a group, which is required to commit the group's offsets.
     pub fn may_read_group<'a>(
         &'a self,
         group: &'a str,
     ) -> BoxFuture<'a, Result<bool, ClientError>> {
         Box::pin(async move {
-            // Any node checks the right first, and no group has this member.
+            // Every node checks the permission before anything else. The heartbeat has no effect, because no group has
+            // this member.
             let request = m::HeartbeatRequest {
                 group_id: group.into(),
                 member_id: Str::from_static("__no_such_member"),

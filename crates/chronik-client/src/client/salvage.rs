@@ -1,4 +1,4 @@
-//! Finds the corrupt ranges of all replicas, and drops those that none of them has intact.
+//! Finds the corrupt ranges on all replicas, and drops the ranges that no replica has intact.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use super::Client;
 use crate::connection::Connection;
 use crate::error::ClientError;
 
-/// A node reads whole logs before it responds.
+/// The request timeout. It is long because a node reads whole logs before it responds.
 const RESPONSE_MAX: Duration = Duration::from_secs(6 * 3600);
-/// How long the other replicas get to repair themselves from one that has dropped a range.
+/// How long the other replicas get to repair their logs from the replica that has dropped a range.
 const REPAIR_MAX: Duration = Duration::from_secs(15);
 
-/// What the nodes report.
+/// The corrupt ranges that the nodes report.
 #[derive(Default, Debug)]
 pub struct DamageReport {
     pub ranges: Vec<(NodeId, DamagedRange)>,
-    /// What could not be checked or dropped.
+    /// Messages about logs that could not be checked and ranges that could not be dropped.
     pub failures: Vec<String>,
 }
 
@@ -34,8 +34,8 @@ fn overlap(one: &DamagedRange, other: &DamagedRange) -> bool {
 }
 
 impl DamageReport {
-    /// The ranges to drop. Of those that overlap on several replicas it is the one that ends first, because that replica
-    /// has the rest of the others.
+    /// Returns the ranges to drop. If ranges overlap on several replicas, only the range that ends first is dropped,
+    /// because its replica still has the records in the remainder of the other ranges.
     pub fn lost(&self) -> Vec<&(NodeId, DamagedRange)> {
         let rank = |(node, range): &(NodeId, DamagedRange)| {
             (
@@ -59,7 +59,8 @@ impl DamageReport {
 }
 
 impl Client {
-    /// The known corrupt ranges of these topics, or of all. With `verify_all`, the nodes read the named topics for more.
+    /// Returns the known corrupt ranges of these topics, or of all topics if the list is empty. With `verify_all`, the
+    /// nodes also scan the named topics for further corruption.
     pub async fn find_damage(
         &self,
         topics: &[String],
@@ -79,8 +80,8 @@ impl Client {
         self.salvage(requests).await
     }
 
-    /// Drops the [lost ranges](DamageReport::lost) of a report, and waits for the other replicas. Returns the dropped
-    /// ranges, and those that remain in these topics.
+    /// Drops the [lost ranges](DamageReport::lost) of a report, and waits for the other replicas to repair their logs.
+    /// Returns the dropped ranges and the corrupt ranges that remain in these topics.
     pub async fn drop_damage(
         &self,
         topics: &[String],
@@ -150,7 +151,7 @@ impl Client {
         let addr = self
             .addr_of(node)
             .ok_or(ClientError::Options("it is not running"))?;
-        // Finds a silent node within the usual timeout.
+        // The shared connection is used first, so that an unresponsive node is detected within the usual timeout.
         let version = self.connection(&addr).await?.pick(ApiKey::SalvageLogs)?;
         let mut options = self.options().connection.clone();
         options.request_timeout = RESPONSE_MAX;

@@ -1,4 +1,4 @@
-//! DescribeSecurity: what one node says about its entry points and weaknesses.
+//! DescribeSecurity: one node's report of its entry points and weaknesses.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::Client;
 use crate::ClientError;
 
 impl Client {
-    /// The report of the node at an address. Certificates that expire within `warning` are findings.
+    /// Returns the report of the node at `addr`. Certificates that expire within `warning` are reported as findings.
     pub fn security_report_at<'a>(
         &'a self,
         addr: &'a str,

@@ -1,6 +1,7 @@
-//! DescribeShareDelivery: what the leaders have delivered to a share group, and whether it loses dead letters.
+//! DescribeShareDelivery: how many records the leaders have delivered to a share group, and whether the group loses
+//! dead letters.
 //!
-//! Kafka and earlier releases lack the API, and count as nodes that have nothing to report.
+//! Apache Kafka and earlier Chronik releases lack the API, and are treated as nodes that have nothing to report.
 
 use std::time::Duration;
 
@@ -14,25 +15,25 @@ use tokio::task::JoinSet;
 use super::Client;
 use crate::ClientError;
 
-/// A node that takes longer is left out.
+/// How long to wait for a node before it is left out of the result.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 
-/// What nodes report of a share group. The numbers are of records, since each node's start.
+/// The delivery statistics of a share group. The numbers count records since each node's start.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ShareDelivery {
     /// The group's id.
     pub group: String,
-    /// All deliveries.
+    /// The number of deliveries, including redeliveries.
     pub delivered: i64,
-    /// Those of records that had been delivered before.
+    /// The number of deliveries of records that had been delivered before.
     pub redelivered: i64,
     /// Dead letters that were written.
     pub letters_written: i64,
     /// Records that were archived without their dead letter.
     pub letters_dropped: i64,
-    /// Why the dead-letter topic takes no letters.
+    /// The reason why dead letters cannot be written to the dead-letter topic.
     pub fault: Option<String>,
-    /// Whether that fault has already cost letters.
+    /// Whether dead letters have already been dropped because of `fault`.
     pub is_dropping: bool,
 }
 
@@ -48,9 +49,11 @@ impl ShareDelivery {
         }
     }
 
-    /// The fault as a sentence. It is a problem if the group [`Self::is_dropping`], and otherwise a warning.
+    /// Describes the fault as a finding. The finding is a problem if [`Self::is_dropping`] is set, and otherwise a
+    /// warning.
     pub fn finding(&self) -> Option<Finding> {
-        // Any user chooses these names, and the sentence stands beside commands in backticks.
+        // The texts are escaped, because any user can choose these names and the sentence is printed next to commands
+        // in backticks.
         let plain = |text: &str| text.escape_debug().to_string().replace('`', "\\u{60}");
         let (group, fault) = (plain(&self.group), plain(self.fault.as_ref()?));
         let (code, verb) = if self.is_dropping {
@@ -81,8 +84,8 @@ impl From<DescribedDelivery> for ShareDelivery {
 }
 
 impl Client {
-    /// The sum of the nodes that respond; `None` if none does. With `await_metadata` they first apply
-    /// all changes of the configuration.
+    /// Returns the sum over the nodes that respond, or `None` if no node responds. With `await_metadata`, the nodes
+    /// first apply all pending configuration changes.
     pub fn share_delivery<'a>(
         &'a self,
         group: &'a str,
@@ -109,7 +112,7 @@ impl Client {
         })
     }
 
-    /// The groups whose dead letters have a fault, as the node at an address knows them.
+    /// Returns the groups that have a dead-letter fault, according to the node at `addr`.
     pub(crate) async fn dead_letter_faults(
         &self,
         addr: &str,

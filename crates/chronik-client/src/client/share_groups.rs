@@ -1,6 +1,6 @@
 //! Share groups (KIP-932) as an administrator sees them: their start offsets and their lag.
 //!
-//! Absent: being a member, which [`crate::ShareConsumer`] is.
+//! Absent: group membership, which [`crate::ShareConsumer`] implements.
 
 use std::collections::BTreeMap;
 
@@ -104,7 +104,7 @@ impl Client {
         })
     }
 
-    /// `None` if the group is not a share group, or the coordinator has no such groups.
+    /// Returns `None` if the group is not a share group, or if the coordinator does not support share groups.
     pub(super) async fn describe_share_group(
         &self,
         coordinator: &str,

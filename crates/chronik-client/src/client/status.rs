@@ -1,8 +1,8 @@
-//! Calls about the cluster itself: its nodes and their disks, the quorum of its metadata, how safe
-//! partitions are.
+//! Calls about the cluster itself: its nodes and their disks, the metadata quorum, and the replication state of
+//! partitions.
 //!
-//! Each is asked once, of the node at an address where one is given: nodes may know different things,
-//! and the difference is what is looked for. What only Chronik tells is `None` of other servers.
+//! Each request is sent once, to the node at the given address if there is one, because the nodes' views may differ and
+//! the caller wants to detect that. Fields that only Chronik reports are `None` for other servers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use super::Client;
 use super::admin::first;
 use crate::ClientError;
 
-/// Kafka's name of the log of the cluster's metadata.
+/// Kafka's name for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 const BROKERS: i8 = 1;
-/// Partitions in one answer.
+/// The maximum number of partitions in one response.
 const PAGE: i32 = 2000;
 
 /// A node that is registered, alive or not.
@@ -29,157 +29,159 @@ const PAGE: i32 = 2000;
 pub struct RegisteredNode {
     /// `host:port` for clients; IPv6 in brackets.
     pub addr: String,
-    /// Its rack.
+    /// The node's rack.
     pub rack: Option<String>,
-    /// Whether it counts as gone: it leads nothing and is in sync with nothing.
+    /// Whether the node is fenced, so that it leads no partition and is in no ISR.
     pub fenced: bool,
 }
 
-/// The quorum that keeps the cluster's metadata.
+/// The state of the metadata quorum.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Quorum {
-    /// Who leads it: the active controller.
+    /// The quorum's leader, which is the active controller.
     pub leader: NodeId,
-    /// Since which election.
+    /// The leader's epoch.
     pub epoch: LeaderEpoch,
-    /// Everything below is committed.
+    /// The offset below which all entries are committed.
     pub high_watermark: Offset,
-    /// Who has the log, voters first.
+    /// The replicas of the metadata log, voters first.
     pub replicas: Vec<QuorumReplica>,
 }
 
-/// One copy of the metadata log, as the leader sees it.
+/// One replica of the metadata log, as the leader sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuorumReplica {
-    /// Whose it is.
+    /// The node that hosts the replica.
     pub node: NodeId,
-    /// In which of its directories, where the server says it.
+    /// The replica's data directory, if the server reports it.
     pub directory: Option<DirectoryId>,
-    /// Whether it votes; an observer only follows.
+    /// Whether the replica is a voter rather than an observer.
     pub voter: bool,
-    /// It has everything below; `None` if the leader has not heard yet.
+    /// The replica's log end offset; `None` if the leader does not know it yet.
     pub end: Option<Offset>,
-    /// How long ago the leader last heard it.
+    /// The time since the leader last heard from the replica.
     pub heard_ago: Option<Duration>,
-    /// How long ago it last had everything.
+    /// The time since the replica was last caught up with the leader.
     pub caught_up_ago: Option<Duration>,
 }
 
-/// What a node knows of its own metadata.
+/// A node's report about its own metadata image and health.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeImage {
-    /// Everything below is in place on the node.
+    /// The offset below which the node has applied all entries.
     pub end: Offset,
-    /// Everything below is committed, as far as the node has heard.
+    /// The high watermark of the metadata log, as far as the node knows.
     pub high_watermark: Offset,
-    /// How long ago it last heard the leader, or as the leader a majority.
+    /// The time since the node last heard from the leader, or from a majority if it is the leader itself.
     pub contact_ago: Option<Duration>,
-    /// How far its clock is ahead of ours, in milliseconds.
+    /// How far the node's clock is ahead of the client's clock, in milliseconds.
     pub clock_ahead_ms: i64,
-    /// How wrong that may be: half the time that the question took.
+    /// The uncertainty of `clock_ahead_ms`, which is half the request's round-trip time.
     pub clock_error_ms: i64,
-    /// What its requests have been waiting for too long, and for how long.
+    /// The causes that have stalled the node's requests for too long, each with the time waited.
     pub stalls: Vec<(String, Duration)>,
-    /// The nodes that it expects to be voters, because they are listed or were added.
+    /// The nodes that this node expects to be voters, because they are listed or were added.
     pub intended_voters: Vec<NodeId>,
-    /// Its budgets; empty for a node that does not report them.
+    /// The node's resource budgets; empty for a node that does not report them.
     pub budgets: Vec<NodeBudget>,
-    /// The stage of its start or stop that `/readyz` names; `None` once it is ready.
+    /// The startup or shutdown stage that `/readyz` reports; `None` once the node is ready.
     pub pending_stage: Option<String>,
-    /// Whether it serves without having applied the files of `chronik.apply`.
+    /// Whether the node is serving without having applied the files of `chronik.apply`.
     pub has_unapplied_files: bool,
-    /// Whether the cluster differs from those files in what a start does not apply.
+    /// Whether the cluster differs from the files of `chronik.apply` in ways that a node start does not correct.
     pub has_drifted_files: bool,
-    /// How far its clock is ahead of the voters' median, in milliseconds, if it has suspended deletion by
-    /// time for that reason.
+    /// How far the node's clock is ahead of the voters' median, in milliseconds. Set only if the node has suspended
+    /// time-based deletion because of this skew.
     pub excessive_skew_ms: Option<i64>,
-    /// Its links to other nodes that have a fault.
+    /// The node's faulty links to other nodes.
     pub links: Vec<FaultyLink>,
-    /// By topic, the partitions that it leads and whose writes do not commit, with the followers that they wait for.
+    /// The partitions that the node leads and whose writes are not being committed, by topic, each with the followers
+    /// that the writes wait for.
     pub stalled_partitions: BTreeMap<String, BTreeMap<PartitionId, Vec<NodeId>>>,
-    /// Whether it gets no metadata.
+    /// Whether the node is cut off from metadata updates.
     pub is_cut_off: bool,
 }
 
-/// A link from one node to another that has a fault.
+/// A faulty link from one node to another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FaultyLink {
     /// The other node.
     pub peer: NodeId,
-    /// Its internal listener.
+    /// The address of the other node's internal listener.
     pub address: String,
-    /// One word, as in the metric `chronik_link_fault`.
+    /// The reason as one word, as in the metric `chronik_link_fault`.
     pub reason: String,
-    /// What happens, and what to check.
+    /// A description of the fault, and what to check.
     pub detail: String,
-    /// False if the link still works.
+    /// `false` if the link still works despite the fault.
     pub is_problem: bool,
 }
 
-/// Something that a node has a limited amount of.
+/// A limited resource of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeBudget {
-    /// Its name, as in the metric `chronik_budget_used`.
+    /// The budget's name, as in the metric `chronik_budget_used`.
     pub name: String,
-    /// In bytes or entries; it can exceed the limit after a failover.
+    /// The amount in use, in bytes or entries. It can exceed the limit after a failover.
     pub used: u64,
-    /// In the same unit.
+    /// The limit, in the same unit as `used`.
     pub limit: u64,
-    /// Whether new producers or consumers cannot work once it is used up.
+    /// Whether new producers or consumers cannot work once the budget is used up.
     pub is_critical: bool,
-    /// What an operator can do about it.
+    /// What an operator can do when the budget runs out.
     pub remedy: String,
 }
 
-/// The room on a node's disk, in bytes.
+/// The space on a node's disk, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NodeDisk {
-    /// Of the whole filesystem.
+    /// The size of the whole filesystem.
     pub total: u64,
-    /// What records may still take. At 0 a Chronik refuses writes.
+    /// The space still available for records. At 0, a Chronik node refuses writes.
     pub usable: u64,
 }
 
-/// A topic with what its safety rests on.
+/// A topic with the replication state of its partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReplicatedTopic {
-    /// Whether the server keeps it for itself.
+    /// Whether the topic is internal.
     pub internal: bool,
-    /// Its partitions.
+    /// The topic's partitions.
     pub partitions: BTreeMap<PartitionId, ReplicatedPartition>,
 }
 
 /// A partition and its replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReplicatedPartition {
-    /// Who leads.
+    /// The leader, or `None` if the partition is offline.
     pub leader: Option<NodeId>,
-    /// Who holds it, the preferred leader first.
+    /// The assigned replicas, preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// Who of them is in sync.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
-    /// Who of them is being added, and not missed before it is in sync.
+    /// The replicas that are being added. They do not count as missing from the ISR while they catch up.
     pub adding: Vec<NodeId>,
-    /// Who is not in sync and lacks nothing all the same, so that it may lead.
+    /// The eligible leader replicas, which are outside the ISR but have all committed records, and so may be elected.
     pub elr: Vec<NodeId>,
-    /// While nobody leads: who leads again where nobody has everything, although it may lack something.
+    /// While the partition has no leader: the replicas to elect from if no replica has all committed records. They may
+    /// lack some records.
     pub last_known_elr: Vec<NodeId>,
-    /// How many must be in sync for a write that waits for all; only Chronik says it.
+    /// The minimum ISR size for a write with `acks=all`. Only Chronik reports it.
     pub min_isr: Option<usize>,
 }
 
 impl Client {
-    /// The quorum of the cluster's metadata, from any node.
+    /// Describes the metadata quorum through any node.
     pub fn describe_quorum(&self) -> BoxFuture<'_, Result<Quorum, ClientError>> {
         Box::pin(async move { self.try_any(&quorum_request(), read_quorum).await })
     }
 
-    /// The same from the node at an address.
+    /// Describes the metadata quorum through the node at `addr`.
     pub(crate) async fn quorum_at(&self, addr: &str) -> Result<Quorum, ClientError> {
         read_quorum(self.ask_at(Some(addr), &quorum_request()).await?)
     }
 
-    /// The registered nodes, as the node at an address knows them, or any.
+    /// Returns the registered nodes according to the node at `addr`, or according to any node if `addr` is `None`.
     pub fn describe_nodes<'a>(
         &'a self,
         addr: Option<&'a str>,
@@ -209,7 +211,7 @@ impl Client {
         })
     }
 
-    /// How current the metadata of the node at an address is; `None` if it does not say.
+    /// Returns how current the metadata of the node at `addr` is, or `None` if the node does not report it.
     pub fn node_image<'a>(
         &'a self,
         addr: &'a str,
@@ -219,7 +221,7 @@ impl Client {
                 include_image: true,
                 ..Default::default()
             };
-            // Connecting does not count as time on the way.
+            // The connection is opened first, so that connecting does not count towards the round-trip time.
             let connection = self.connection(addr).await?;
             let before = self.clock().wall().as_millis();
             let response = connection.ask(&request).await?;
@@ -247,14 +249,15 @@ impl Client {
         })
     }
 
-    /// The disk of the node at an address, or the fullest of several; `None` if it does not say.
+    /// Returns the disk of the node at `addr` (the fullest one if it has several), or `None` if the node does not
+    /// report it.
     pub fn node_disk<'a>(
         &'a self,
         addr: &'a str,
     ) -> BoxFuture<'a, Result<Option<NodeDisk>, ClientError>> {
         Box::pin(async move {
             let request = m::DescribeLogDirsRequest {
-                // The directories alone.
+                // An empty list requests only the directories, without any partitions.
                 topics: Some(Vec::new()),
                 ..Default::default()
             };
@@ -270,8 +273,8 @@ impl Client {
         })
     }
 
-    /// Which of these partitions, by topic, the node at an address holds and cannot use: their files
-    /// are damaged, or could not be opened.
+    /// Returns the given partitions whose replicas on the node at `addr` are offline, because their files are damaged
+    /// or could not be opened.
     pub fn offline_replicas<'a>(
         &'a self,
         addr: &'a str,
@@ -299,14 +302,15 @@ impl Client {
         })
     }
 
-    /// All topics with the state of their replicas, as the node at an address knows them, or any.
+    /// Returns all topics with the state of their replicas, according to the node at `addr`, or according to any node
+    /// if `addr` is `None`.
     pub fn describe_replicas<'a>(
         &'a self,
         addr: Option<&'a str>,
     ) -> BoxFuture<'a, Result<BTreeMap<String, ReplicatedTopic>, ClientError>> {
         Box::pin(async move {
-            // Listed before and after the topics, so that a new replica does not seem to lag if its move
-            // ends or begins in between. A Kafka without a controller does not list them.
+            // Reassignments are listed both before and after the topics, so that a new replica does not appear to lag
+            // if its move begins or ends in between. Apache Kafka does not list them while it has no controller.
             let list = m::ListPartitionReassignmentsRequest::default();
             let before = self.ask_at(addr, &list).await.ok();
             let mut topics = BTreeMap::<String, ReplicatedTopic>::new();
@@ -427,7 +431,7 @@ fn read_quorum(response: m::DescribeQuorumResponse) -> Result<Quorum, ClientErro
 }
 
 fn quorum(log: m::describe_quorum_response::PartitionData) -> Quorum {
-    // The leader's own times are those of its answer.
+    // The leader's own last fetch timestamp is the time of the response, so it serves as the current time.
     let leader = log
         .current_voters
         .iter()

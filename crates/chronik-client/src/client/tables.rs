@@ -1,4 +1,4 @@
-//! Tables: their state on every node, what the store has of one, and erasing rows.
+//! Calls about tables: their state on every node, their contents in the store, and erasing rows.
 
 use std::time::Duration;
 
@@ -15,11 +15,12 @@ use super::Client;
 use crate::ClientError;
 use crate::health::TablesStatus;
 
-/// A node that takes longer is named as silent.
+/// How long to wait for a node before it is reported as not responding.
 const RESPONSE_MAX: Duration = Duration::from_secs(4);
 
 impl Client {
-    /// The tables of these topics, or all. With `commit_now`, those that the user may read take their new records.
+    /// Returns the status of the tables of these topics, or of all tables. With `commit_now`, the tables of topics that
+    /// the user may read commit their new records immediately.
     pub fn tables<'a>(
         &'a self,
         topics: Option<&'a [String]>,
@@ -44,7 +45,8 @@ impl Client {
         })
     }
 
-    /// A table's columns and rows, and with `before_ms` at least as many rows as are older.
+    /// Returns a table's columns and row count. With `before_ms`, it also returns an upper bound on the number of rows
+    /// older than that time.
     pub fn inspect_table<'a>(
         &'a self,
         topic: &'a str,
@@ -68,7 +70,7 @@ impl Client {
         })
     }
 
-    /// Begins an erasure at the table's writer, or asks how far it is.
+    /// Starts an erasure on the table's writer, or polls its progress.
     pub fn erase_table_rows<'a>(
         &'a self,
         request: &'a EraseTableRowsRequest,
@@ -96,7 +98,7 @@ impl Client {
         })
     }
 
-    /// Kafka and earlier releases have no tables.
+    /// Returns an empty response for Apache Kafka and earlier Chronik releases, which have no tables.
     async fn tables_at(&self, addr: &str, request: &Request) -> Result<Response, ClientError> {
         let connection = self.connection(addr).await?;
         match connection.pick(ApiKey::DescribeTables) {

@@ -1,4 +1,4 @@
-//! A client against the fake node.
+//! Tests of the client against the fake node.
 
 use std::collections::BTreeSet;
 

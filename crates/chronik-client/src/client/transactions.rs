@@ -20,11 +20,11 @@ use crate::connection::api_versions_request;
 /// Which transactional ids to list. The default lists all.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TransactionFilter {
-    /// Only those in one of these states, by Kafka's names.
+    /// Lists only transactions in one of these states, given by Kafka's names.
     pub states: Vec<String>,
-    /// Only those with one of these producer ids.
+    /// Lists only transactional ids with one of these producer ids.
     pub producer_ids: Vec<ProducerId>,
-    /// Only those whose latest transaction started longer ago than this.
+    /// Lists only transactional ids whose latest transaction started longer ago than this.
     pub min_duration: Option<Duration>,
 }
 
@@ -33,11 +33,11 @@ pub struct TransactionFilter {
 pub struct ListedTransaction {
     /// The transactional id.
     pub transactional_id: String,
-    /// Its current producer id.
+    /// The current producer id.
     pub producer_id: ProducerId,
-    /// Kafka's name of its state, such as `Ongoing`.
+    /// Kafka's name for the transaction's state, such as `Ongoing`.
     pub state: String,
-    /// The node that coordinates it.
+    /// The transaction coordinator.
     pub coordinator: NodeId,
 }
 
@@ -46,17 +46,17 @@ pub struct ListedTransaction {
 pub struct DescribedTransaction {
     /// The transactional id.
     pub transactional_id: String,
-    /// Kafka's name of its state, such as `Ongoing`.
+    /// Kafka's name for the transaction's state, such as `Ongoing`.
     pub state: String,
-    /// Its current producer id and epoch.
+    /// The current producer id and epoch.
     pub producer: ProducerIdentity,
     /// How long a transaction may be open.
     pub timeout: Duration,
-    /// When its latest transaction started.
+    /// When the latest transaction started.
     pub started: Option<Timestamp>,
-    /// The partitions that still get a marker, as far as the caller may describe their topics.
+    /// The partitions that still need a marker, limited to the topics that the caller may describe.
     pub partitions: BTreeSet<(String, PartitionId)>,
-    /// The address of its coordinator.
+    /// The address of the transaction coordinator.
     pub coordinator: String,
 }
 
@@ -84,7 +84,7 @@ impl Client {
         })
     }
 
-    /// The transactional ids of all nodes that the caller may describe, sorted.
+    /// Lists the transactional ids that the caller may describe, from all nodes and sorted by id.
     pub fn list_transactions<'a>(
         &'a self,
         filter: &'a TransactionFilter,

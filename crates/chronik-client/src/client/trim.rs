@@ -1,4 +1,4 @@
-//! Deletes the oldest records of a topic, after a plan that names each partition's new start.
+//! Deletes the oldest records of a topic, following a plan that gives each partition's new log start offset.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use chronik_types::{CollectBTree, Offset, PartitionId, Timestamp};
 use super::{Client, OffsetSpec};
 use crate::ClientError;
 
-/// Where the partitions should begin.
+/// The new start of the partitions after a trim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TrimTarget {
-    /// At this offset.
+    /// A specific offset.
     Offset(Offset),
-    /// At the first record that is not older than this.
+    /// The first record at or after this time.
     Time(Timestamp),
-    /// After the last record.
+    /// The offset after the last record.
     End,
 }
 
@@ -24,11 +24,11 @@ pub enum TrimTarget {
 pub struct PlannedTrim {
     /// The partition.
     pub partition: PartitionId,
-    /// Its log start offset.
+    /// The current log start offset.
     pub from: Offset,
-    /// Its new log start offset, from `from` to `end`.
+    /// The new log start offset, which lies between `from` and `end`.
     pub to: Offset,
-    /// Its high watermark.
+    /// The high watermark.
     pub end: Offset,
 }
 
@@ -39,7 +39,7 @@ pub struct TrimFailure {
     pub partition: PartitionId,
     /// The cause.
     pub error: ClientError,
-    /// The partitions that are trimmed already.
+    /// The partitions that have already been trimmed.
     pub trimmed: Vec<PartitionId>,
 }
 
@@ -71,7 +71,8 @@ impl Client {
         };
         Box::pin(async move {
             let starts = find(OffsetSpec::Earliest).await?;
-            // Before the lookup by time: a record that arrives after that must not be deleted.
+            // The end offsets are read before the lookup by time, so that a record that arrives after that lookup is
+            // not deleted.
             let ends = find(OffsetSpec::Latest).await?;
             let by_time = match target {
                 TrimTarget::Time(time) => find(OffsetSpec::At(time)).await?,
@@ -103,7 +104,8 @@ impl Client {
         offsets: &'a [(PartitionId, Offset)],
     ) -> BoxFuture<'a, Result<BTreeMap<PartitionId, Offset>, TrimFailure>> {
         Box::pin(async move {
-            // Together, because a tiered partition takes some seconds. Those that fail are repeated one by one.
+            // All partitions are trimmed concurrently first, because a tiered partition takes some seconds. Partitions
+            // that fail are then retried one by one.
             let mut starts = self.try_delete_records(topic, offsets).await;
             for &(partition, offset) in offsets {
                 if starts.contains_key(&partition) {

@@ -25,20 +25,20 @@ use crate::{ClientError, ScramMechanism, Secret};
 /// The iteration count of each SCRAM credential of a user.
 pub type ScramCredentials = BTreeMap<ScramMechanism, i32>;
 
-/// What a server keeps of a user's password.
+/// The values that a server stores for a user's password.
 #[derive(Clone, Copy)]
 pub struct StoredCredential<'a> {
     /// The user's name.
     pub user: &'a str,
-    /// Kafka's number of the mechanism.
+    /// Kafka's code for the SCRAM mechanism.
     pub mechanism: i8,
-    /// Of the key derivation.
+    /// The iteration count of the key derivation.
     pub iterations: i32,
-    /// Of the key derivation.
+    /// The salt of the key derivation.
     pub salt: &'a [u8],
-    /// Verifies a client's proof.
+    /// The key that verifies a client's proof.
     pub stored_key: &'a [u8],
-    /// Signs the server's final message.
+    /// The key that signs the server's final message.
     pub server_key: &'a [u8],
 }
 
@@ -51,11 +51,11 @@ pub struct DelegationToken {
     pub hmac: Secret,
     /// The principal of a client that logs in with the token.
     pub owner: String,
-    /// The other principals that may renew it.
+    /// The other principals that may renew the token.
     pub renewers: Vec<String>,
-    /// When it expires unless it is renewed.
+    /// When the token expires unless it is renewed.
     pub expires: Timestamp,
-    /// The limit of renewals.
+    /// The latest expiry time that a renewal can set.
     pub expires_max: Timestamp,
 }
 
@@ -88,7 +88,7 @@ impl Client {
         })
     }
 
-    /// Creates or replaces one credential of a user. Kafka allows only one per user and request.
+    /// Creates or replaces one credential of a user. Kafka allows only one change per user in a request.
     pub fn set_credential<'a>(
         &'a self,
         user: &'a str,
@@ -114,8 +114,8 @@ impl Client {
         })
     }
 
-    /// Creates or replaces one credential of each of these users. It needs level 11 of `chronik.version`: any
-    /// other server would give the users random passwords.
+    /// Creates or replaces one credential of each of these users. The server must support level 11 of
+    /// `chronik.version`, because any other server would give the users random passwords.
     pub fn set_stored_credentials<'a>(
         &'a self,
         credentials: &'a [StoredCredential<'a>],
@@ -279,7 +279,7 @@ fn described(token: &DescribedDelegationToken) -> DelegationToken {
     }
 }
 
-/// An HMAC that is not Base64 matches no token.
+/// Decodes a token's HMAC. An HMAC that is not valid Base64 becomes empty, and so matches no token.
 fn hmac_bytes(token: &DelegationToken) -> Bytes {
     let decoded = BASE64.decode(token.hmac.expose());
     decoded.unwrap_or_default().into()

@@ -1,4 +1,4 @@
-//! Finds out whether a listener closed a connection because it has another security protocol.
+//! Determines whether a listener closed a connection because it uses a different security protocol.
 //!
 //! A broker gives no reason when a client skips the login, or starts TLS on a plaintext port. One more
 //! connection, which carries no credentials, distinguishes these cases from a broker that is stopping.
@@ -14,8 +14,9 @@ use super::{Connection, ConnectionOptions};
 use crate::{ClientError, SecurityError};
 
 impl ClientError {
-    /// For the failure of a first request: replaces it with [`ClientError::Security`] if the listener's
-    /// security protocol differs from that of `options`, and with [`ClientError::NotKafka`] for a port of another protocol.
+    /// Diagnoses the failure of a connection's first request. Returns [`ClientError::Security`] if the listener's
+    /// security protocol differs from the one in `options`, [`ClientError::NotKafka`] if the port serves another
+    /// protocol, and otherwise the original error.
     pub fn diagnose(self, options: &ConnectionOptions) -> BoxFuture<'_, Self> {
         Box::pin(async move {
             let mut options = options.clone();
@@ -54,7 +55,8 @@ async fn open(addr: &str, options: ConnectionOptions) -> Result<Connection, Clie
     Ok(connection)
 }
 
-/// A SASL listener responds to an unknown mechanism with the list of its own.
+/// Checks whether the listener requires SASL. A SASL listener responds to an unknown mechanism with the list of its
+/// enabled mechanisms.
 async fn required_login(addr: &str, options: ConnectionOptions) -> Option<SecurityError> {
     let connection = open(addr, options).await.ok()?;
     let version = connection.pick(ApiKey::SaslHandshake).ok()?;

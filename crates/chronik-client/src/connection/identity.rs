@@ -1,7 +1,8 @@
 //! Checks that a connection has reached the cluster and the node that its address is meant for.
 //!
-//! An advertised address can lead elsewhere, as behind a tunnel or a port mapping. A broker checks both ids in ApiVersions,
-//! before the login (KIP-1242). Absent: of an older broker only the cluster is checked, by Metadata and after the login.
+//! An advertised address can lead to the wrong broker, for example behind a tunnel or a port mapping. A broker checks
+//! both ids in ApiVersions, before the login (KIP-1242). Absent: the node id check for older brokers. For them only the
+//! cluster id is checked, with a Metadata request after the login.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,22 +16,23 @@ use super::{Connection, versions};
 use crate::error::ClientError;
 use crate::metadata::Cluster;
 
-/// Of ApiVersions.
+/// The first version of ApiVersions that carries the cluster id and the node id.
 const VERSION_WITH_IDS: i16 = 5;
 
-/// What a client has learned of its cluster. Its clones share that, and the default accepts any broker.
+/// The cluster id and node addresses that a client has learned. Clones share this state, and the default value accepts
+/// any broker.
 #[derive(Clone, Debug, Default)]
 pub struct Identities(Arc<Mutex<Known>>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// That of the first response, for good.
+    /// The cluster id from the first response. It never changes afterwards.
     cluster: Option<String>,
     /// The nodes that advertise each address.
     nodes: BTreeMap<String, BTreeSet<NodeId>>,
 }
 
-/// What one connection has shown.
+/// The ids that have been verified on one connection.
 #[derive(Debug, Default)]
 pub(super) struct Confirmed {
     cluster: bool,
@@ -72,7 +74,8 @@ impl Connection {
             .filter(|_| options.transport.is_none())
     }
 
-    /// Fails unless this is the node that advertises the address. Makes no request once that is confirmed.
+    /// Fails unless the connection reached the node that advertises its address. Sends no request once that is
+    /// confirmed.
     pub(crate) async fn check_node(&self) -> Result<(), ClientError> {
         let Some((cluster, nodes)) = self.expected() else {
             return Ok(());
@@ -109,7 +112,8 @@ impl Connection {
         Ok(())
     }
 
-    /// For the error's text. A broker that is not the right one gets no credentials.
+    /// Finds the broker's cluster id for the error message. Returns `None` if that would need a login, because
+    /// credentials are never sent to the wrong broker.
     async fn find_cluster(&self, expected: &str) -> Option<String> {
         if self.0.shared.lock().confirmed.cluster {
             return Some(expected.to_owned());

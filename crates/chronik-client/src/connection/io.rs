@@ -1,6 +1,6 @@
-//! The two loops of a connection. Each ends with the reason why.
+//! The read loop and the write loop of a connection. Each loop returns the reason why it ended.
 //!
-//! Keeps I14: memory grows with the bytes that came, never with the size that was announced.
+//! Keeps I14: memory grows with the bytes that have arrived, never with the size that a frame announces.
 
 use std::io::ErrorKind;
 
@@ -13,7 +13,7 @@ use super::Shared;
 use crate::security::tls;
 use crate::{ClientError, SecurityError};
 
-/// What is reserved for a frame before any of it has come.
+/// The most memory that is reserved for a frame before its bytes arrive.
 const RESERVED_MAX: usize = 1 << 20;
 
 /// The first bytes of a TLS alert record: its content type and major version.
@@ -40,7 +40,8 @@ pub(super) async fn read(mut reader: impl AsyncRead + Unpin, shared: &Shared) ->
     }
 }
 
-/// Only the first response can show that the two sides have different protocols or TLS settings.
+/// Reads one frame. Only the first response is checked for signs that the two sides use different protocols or TLS
+/// settings.
 async fn frame(
     reader: &mut (impl AsyncRead + Unpin),
     shared: &Shared,
@@ -56,7 +57,7 @@ async fn frame(
     if is_first && size.to_be_bytes().starts_with(&TLS_ALERT) {
         return Err(shared.insecure(SecurityError::TlsRequired));
     }
-    // As a size, four printable characters are above 500 MB.
+    // Four printable characters would be a frame size above 500 MB, so they indicate a text protocol.
     let is_printable = |byte: &u8| matches!(byte, b' '..=b'~');
     if is_first && size.to_be_bytes().iter().all(is_printable) {
         let (addr, is_http) = (shared.addr.clone(), size.to_be_bytes() == *b"HTTP");
@@ -87,7 +88,7 @@ async fn body(
     Ok(frame.freeze())
 }
 
-/// Writes requests in their order until there can be no more.
+/// Writes the queued requests in order, until the queue is closed or a write fails.
 pub(super) async fn write(
     mut writer: impl AsyncWrite + Unpin,
     mut queue: mpsc::UnboundedReceiver<Rope>,

@@ -30,7 +30,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Logs in. Returns the lifetime of the session, if it has an end.
+    /// Logs in. Returns the lifetime of the session, or `None` if it does not expire.
     pub(super) async fn log_in(&self) -> Result<Option<Duration>, ClientError> {
         let last = match &self.sasl {
             Sasl::Plain { user, password } => {
@@ -66,7 +66,8 @@ impl Session {
                 self.authenticate(message.expose().to_owned()).await?
             }
             Sasl::OAuthBearer { tokens } => {
-                // Before the handshake, so that no request waits for the identity provider.
+                // The token is fetched before the handshake, so that no request is held back while the identity
+                // provider responds.
                 let token = tokens.token().await.map_err(|error| self.no_token(error))?;
                 self.handshake().await?;
                 let message = format!("n,,\x01auth=Bearer {}\x01\x01", token.expose());
@@ -90,8 +91,8 @@ impl Session {
             tokio::time::sleep((lifetime / 4 * 3).max(RENEWAL_INTERVAL_MIN)).await;
             let next = match self.log_in().await {
                 Ok(next) => next,
-                // Requests that were sent before may have taken effect, which `Closed` expresses.
-                // A new connection then reports the rejected login itself.
+                // The error is `Closed`, because requests that were sent earlier may have taken effect. The next
+                // connection then reports the rejected login.
                 Err(error) => {
                     return self
                         .shared

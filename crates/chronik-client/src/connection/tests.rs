@@ -1,4 +1,4 @@
-//! A connection against the other end of a pipe, in virtual time.
+//! Tests of a connection against the other end of a pipe, in virtual time.
 
 use bytes::BytesMut;
 use chronik_protocol::generated::api_versions_response::ApiVersion;
@@ -79,7 +79,7 @@ async fn a_request_without_an_answer_times_out_and_takes_the_connection_with_it(
     assert!(matches!(behind, ClientError::Closed { .. }), "{behind}");
     assert!(connection.is_closed());
     assert!(connection.call(&request, 12).await.is_err());
-    // The other side sees it too, after what was sent.
+    // The server sees the close too, after it has read the requests that were sent.
     let (_, _) = (peer.read().await, peer.read().await);
     assert_eq!(peer.0.read(&mut [0; 1]).await.unwrap(), 0);
 }
@@ -147,7 +147,7 @@ async fn a_connection_that_nobody_holds_is_closed() {
     let (connection, mut peer) = pair();
     let answer = connection.send(&MetadataRequest::default(), 12);
     drop(connection);
-    // The answer to come holds it.
+    // The pending response keeps the connection open.
     let request = peer.read().await;
     peer.answer(request.correlation_id, 12, &named(1)).await;
     answer.await.unwrap();
@@ -198,7 +198,7 @@ async fn connecting_to_nobody_says_so() {
 }
 
 impl Peer {
-    /// Serves one PLAIN login, up to the response that ends it.
+    /// Serves one PLAIN login up to, but not including, the final response. Returns that response's correlation id.
     async fn read_login(&mut self) -> i32 {
         let handshake = self.read().await;
         assert_eq!(handshake.api_key, ApiKey::SaslHandshake);
@@ -219,7 +219,7 @@ impl Peer {
     }
 }
 
-/// A connection whose login ends with `code`, and with a session of 4 s.
+/// Creates a connection whose login ends with `code` and a session lifetime of 4 s.
 async fn logged_in(code: ErrorCode) -> (Result<Connection, ClientError>, Peer) {
     let (connection, mut peer) = pair();
     let sasl = Sasl::Plain {

@@ -1,4 +1,4 @@
-//! Requests that travel by other means than a socket, as those of the console inside a node.
+//! Transports that carry requests without a socket, for example for the console inside a node.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use tokio::sync::mpsc;
 use super::Shared;
 use crate::ClientError;
 
-/// The size prefix of a frame.
+/// The length of a frame's size prefix.
 const SIZE_BYTES: usize = 4;
 
-/// Carries requests in place of sockets. It is responsible for authentication and encryption.
+/// Carries requests instead of a socket. The transport is responsible for authentication and encryption.
 pub trait Transport: fmt::Debug + Send + Sync {
     /// Delivers a request to the node at an address and returns its response, both without the size
     /// prefix. An error closes the connection.
     fn call(&self, addr: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
 }
 
-/// A transport for a client inside a node, which reaches the others by their ids.
+/// Creates a transport for a client inside a node, which reaches the other nodes by their ids.
 pub fn node_transport(
     send: impl Fn(NodeId, Bytes) -> Response + Send + Sync + 'static,
 ) -> Arc<dyn Transport> {
@@ -48,13 +48,13 @@ impl Transport for ByNode {
     }
 }
 
-/// The address under which a node lists another one for a client that has a transport.
+/// The pseudo-address that identifies a node to a client that uses a transport.
 #[must_use]
 pub fn address_of(node: NodeId) -> String {
     format!("node-{node}:0")
 }
 
-/// The node behind such an address.
+/// Parses the node id from an address made by [`address_of`].
 #[must_use]
 pub fn node_at(addr: &str) -> Option<NodeId> {
     let id = addr.strip_prefix("node-")?.strip_suffix(":0")?;

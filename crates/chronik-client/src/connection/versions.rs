@@ -1,7 +1,8 @@
-//! Which versions the other side speaks (ApiVersions), and the one to use.
+//! Negotiates API versions with ApiVersions, and picks the version to use.
 //!
-//! A server that does not know our version of ApiVersions answers in version 0 and says which it
-//! knows (KIP-511); then we ask again. Chronik's own APIs are not listed; its feature `chronik.version` stands for them.
+//! A server that does not support the client's version of ApiVersions responds in version 0 with the versions that it
+//! supports (KIP-511), and the client retries. Chronik's own APIs are not listed in the response; the client derives
+//! them from the feature `chronik.version`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,7 +15,7 @@ use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, NodeId};
 use super::{Connection, decode};
 use crate::ClientError;
 
-/// What a node offers, by key.
+/// The version ranges that a node supports, by API key.
 #[derive(Debug)]
 pub(super) struct Ranges(BTreeMap<i16, RangeInclusive<i16>>);
 
@@ -50,7 +51,7 @@ impl Ranges {
     }
 }
 
-/// The highest version of both sides, at most `max`.
+/// The highest version that both sides support, at most `max`.
 pub(super) fn pick(api: ApiKey, offered: Option<RangeInclusive<i16>>, max: i16) -> Option<i16> {
     let offered = offered?;
     let ours = api.request_versions();
@@ -58,7 +59,7 @@ pub(super) fn pick(api: ApiKey, offered: Option<RangeInclusive<i16>>, max: i16) 
     (highest >= *ours.start() && highest >= *offered.start()).then_some(highest)
 }
 
-/// The request with this client's name and version.
+/// Builds an ApiVersions request with this client's software name and version.
 pub(crate) fn request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: Str::from_static("chronik"),
@@ -67,7 +68,7 @@ pub(crate) fn request() -> ApiVersionsRequest {
     }
 }
 
-/// Asks until both sides understand each other.
+/// Sends ApiVersions, and retries with lower versions until the server supports one.
 pub(super) async fn ask(
     connection: &Connection,
     expected: Option<(&str, NodeId)>,
@@ -91,7 +92,7 @@ pub(super) async fn ask(
     }
 }
 
-/// The code stands at the same place in all versions: after the correlation id.
+/// Reads the error code, which directly follows the correlation id in all versions.
 fn error_code(frame: &Bytes) -> Option<i16> {
     let code = frame.get(4..)?.first_chunk::<2>()?;
     Some(i16::from_be_bytes(*code))

@@ -1,4 +1,4 @@
-//! What the description of a group shows beside its lag, in the commands and in the console.
+//! The details that the CLI and the console show next to a group's lag.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,26 +14,27 @@ use crate::{
     node_at,
 };
 
-/// The lag in time is found for this many partitions, those with the most lag.
+/// The time lag is computed for at most this many partitions, starting with the largest offset lag.
 const TIMED_PARTITIONS_MAX: usize = 64;
-/// The description is useful without what takes longer.
+/// The timeout of each step. The description is still useful without the result of a slower step.
 const STEP_MAX: Duration = Duration::from_secs(2);
-/// The committed offset may be a transaction marker, so a few more are read.
+/// How many offsets are read to find the oldest unread record. The committed offset may point at a transaction marker,
+/// so one is not enough.
 const TIMED_OFFSETS: i64 = 8;
-/// Kafka's code of the ACL operation.
+/// Kafka's code for the ACL operation Read.
 const READ: i8 = 3;
 
-/// Findings, lost records and the lag in time.
+/// A group's findings, lost records and time lag.
 #[derive(Debug, Default)]
 pub struct GroupInsight {
-    /// Those of the coordinator, and then the causes of the present lag.
+    /// The coordinator's findings, followed by the causes of the current lag.
     pub findings: Vec<Finding>,
     lost: BTreeMap<NamedPartition, (i64, i64)>,
     ages_ms: BTreeMap<NamedPartition, i64>,
 }
 
 impl GroupInsight {
-    /// The most records that were deleted before the group had read them.
+    /// An upper bound on the number of records that were deleted before the group had read them.
     pub fn lost(&self, row: &Progress<'_>) -> i64 {
         let (counted, upto) = self
             .lost
@@ -65,7 +66,7 @@ fn start(row: &Progress<'_>) -> Option<Offset> {
 }
 
 impl Client {
-    /// `rows` have their bounds.
+    /// Collects the findings, lost records and time lag of a group. The log bounds of `rows` must already be filled in.
     pub async fn group_insight(
         &self,
         group: &DescribedGroup,
@@ -109,7 +110,8 @@ impl Client {
         insight
     }
 
-    /// They are read after the ends, so one below its end is an open transaction, and not a race.
+    /// Reads the last stable offsets. They are read after the end offsets, so a last stable offset below the end
+    /// indicates an open transaction and not a race.
     async fn stable_offsets(&self, rows: &[&Progress<'_>]) -> BTreeMap<NamedPartition, i64> {
         let wanted: BTreeSet<_> = rows
             .iter()
@@ -137,7 +139,8 @@ impl Client {
         let mut ranges = Vec::new();
         for row in rows {
             let (topic, partition) = row.partition_key.clone();
-            // A share group's lag leaves out finished records, so it does not give the position.
+            // The position is taken from the offsets, not from the lag, because a share group's lag excludes finished
+            // records.
             if let Some((next, end)) = row.committed.max(start(row)).zip(row.end())
                 && rights.get(&topic).is_some_and(|rights| !rights.lacks(READ))
             {

@@ -1,9 +1,10 @@
-//! The choice of a leader by the replicas' log ends, for a partition whose ISR is empty.
+//! Chooses a leader for a partition whose ISR is empty, by comparing the log ends of its replicas.
 //!
-//! After a restart of all replicas, a disk that has lost its last synced records looks like one whose last write was
-//! torn. Only another replica shows the difference, so the longest log leads. Keeps I1: a replica that is not
-//! eligible leads only if its log contains that of the best eligible one. Absent: if it has also missed the last deletion of
-//! records, it does not lead, although the eligible one may have lost its tail.
+//! After all replicas have restarted, a disk that has lost its last synced records cannot be distinguished from a disk
+//! whose last write was torn. Only a comparison with another replica shows the difference, so the replica with the
+//! longest log becomes the leader. Keeps I1: an ineligible replica is elected only if its log contains the log of the
+//! best eligible replica. Absent: electing an ineligible replica that has also missed the last deletion of records,
+//! even though the eligible replica may have lost its tail.
 //!
 //! ```text
 //! log tail:      log end, log start i64, is intact bool, list of (leader epoch i32, its end i64)
@@ -17,14 +18,14 @@ use chronik_types::{
 
 use crate::log_ends::{self, LogEnd};
 
-/// An election that waits for log ends.
+/// An election that is waiting for the replicas to report their log ends.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PendingElection {
     /// The partition's topic.
     pub topic: TopicId,
     /// The partition.
     pub partition: PartitionId,
-    /// Whether no further replica is worth a short wait.
+    /// Whether enough replicas are running to hold the election now, without a short wait for more.
     pub has_enough_replicas: bool,
     pub(crate) partition_epoch: PartitionEpoch,
     pub(crate) is_unclean: bool,
@@ -36,24 +37,24 @@ pub struct PendingElection {
 pub(crate) struct Candidate {
     pub(crate) node: NodeId,
     pub(crate) broker_epoch: BrokerEpoch,
-    /// Whether it may lead whatever the other logs hold.
+    /// Whether the replica may be elected regardless of what the other replicas' logs contain.
     pub(crate) is_eligible: bool,
 }
 
-/// What a replica reports of its log.
+/// A replica's report about the end of its log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogTail {
-    /// Where it ends.
+    /// The end of the log.
     pub end: LogEnd,
     /// The log start offset.
     pub log_start: Offset,
-    /// Whether it has no known corrupt range.
+    /// Whether the log has no known corrupt range.
     pub is_intact: bool,
-    /// Its last leader epochs, each with the end of its durable records.
+    /// The log's last leader epochs, each with the end offset of its durable records.
     pub epoch_ends: Vec<(LeaderEpoch, Offset)>,
 }
 
-/// The outcome of a [`PendingElection`], with the state for which it holds.
+/// The outcome of a [`PendingElection`], with the partition epoch and broker epoch for which it is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChosenLeader {
     pub(crate) topic: TopicId,
@@ -70,7 +71,8 @@ impl PendingElection {
         self.candidates.iter().map(|candidate| candidate.node)
     }
 
-    /// Chooses among the replicas that have reported; `None` if no eligible one with a usable log has.
+    /// Chooses a leader among the replicas that have reported their logs. Returns `None` if no eligible replica has
+    /// reported a usable log.
     pub fn choose<'a>(
         &self,
         tail_of: impl Fn(NodeId) -> Option<&'a LogTail>,
@@ -79,7 +81,8 @@ impl PendingElection {
             .candidates
             .iter()
             .filter_map(|candidate| Some((candidate, tail_of(candidate.node)?)))
-            // An offline log would keep the leadership from a replica that returns later.
+            // A replica with an offline log is skipped, because as leader it would prevent the election of a replica
+            // that returns later.
             .filter(|(_, tail)| tail.end.is_usable)
             .collect();
         reported.sort_by_key(|(candidate, tail)| (!tail.is_intact, !candidate.is_eligible));
@@ -113,8 +116,8 @@ impl PendingElection {
 }
 
 impl LogTail {
-    /// Whether this log has every record of the other, and none that the other has deleted. A later epoch alone does
-    /// not show that: its records may never have been committed.
+    /// Whether this log has every record of `other`, and no record that `other` has deleted. A later leader epoch alone
+    /// does not prove this, because the records of that epoch may never have been committed.
     fn contains(&self, other: &Self) -> bool {
         let has_its_end = |(epoch, end): &(LeaderEpoch, Offset)| {
             other.end.offset == Offset::ZERO
@@ -126,7 +129,7 @@ impl LogTail {
             && self.epoch_ends.iter().any(has_its_end)
     }
 
-    /// Appends its bytes.
+    /// Appends the encoded log tail to `w`.
     pub fn write(&self, w: &mut Writer) {
         self.end.write(w);
         w.i64(self.log_start.get());
@@ -194,7 +197,7 @@ mod tests {
         }
     }
 
-    /// Node 1 is eligible, and node 2 is not.
+    /// Runs an election in which node 1 is eligible and node 2 is not.
     fn choose(tails: [Option<&LogTail>; 2]) -> Option<ChosenLeader> {
         let candidate = |id| Candidate {
             node: NodeId::new(id),

@@ -1,5 +1,5 @@
-//! Operations and plans as bytes, between a broker and the active controller. Fields are written in the
-//! order of their declaration; an operation starts with its number.
+//! The wire format of operations and plans between a broker and the active controller. Fields are written in the order
+//! of their declaration; an operation starts with its type number.
 
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{CollectBTree, NodeId, PartitionId, TopicId};
@@ -119,7 +119,7 @@ impl Operation {
 }
 
 impl Usage {
-    /// Appends its bytes.
+    /// Appends the encoded disk usage to `w`.
     pub fn write(&self, w: &mut Writer) {
         w.list(self.disks.iter(), |w, (node, disk)| {
             w.node(*node);

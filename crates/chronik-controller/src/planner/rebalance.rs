@@ -1,12 +1,12 @@
-//! Evens out a cluster with few moves. Each pass keeps what the earlier ones achieved:
+//! Rebalances a cluster with few moves. Each pass preserves the result of the earlier passes:
 //!
 //! 1. racks: a partition's replicas are spread over as many racks as possible;
-//! 2. each topic's replica counts differ by at most one between nodes;
-//! 3. so do the nodes' total counts;
-//! 4. bytes, by exchanging a large partition for a small one, if nodes differ by much;
-//! 5. preferred leaders, which moves no data.
+//! 2. topics: each topic's replica counts differ by at most one between nodes;
+//! 3. totals: the nodes' total replica counts differ by at most one;
+//! 4. bytes: if the nodes differ widely in size, a large partition is exchanged for a small one;
+//! 5. leaders: preferred leaders are spread evenly, which moves no data.
 //!
-//! Nodes that are down neither give nor get replicas.
+//! No replica is moved from or to a node that is down.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,13 +15,13 @@ use chronik_types::NodeId;
 
 use super::{Index, Planner};
 
-/// Passes that repeat until nothing changes give up after this many rounds.
+/// The maximum number of rounds for a pass that repeats until nothing changes.
 const ROUNDS_MAX: usize = 16;
-/// Bytes are balanced if the fullest and the emptiest node differ by at most this share of the mean.
+/// Bytes count as balanced if the fullest and the emptiest node differ by at most this percentage of the mean.
 const BYTES_TOLERANCE_PERCENT: u64 = 20;
-/// A smaller difference in bytes is never worth a move.
+/// An exchange must reduce the difference between two nodes by at least this many bytes.
 const BYTES_GAIN_MIN: u64 = 1 << 20;
-/// The most exchanges of one rebalance.
+/// The maximum number of exchanges in one rebalance.
 const EXCHANGES_MAX: usize = 256;
 /// How many of a node's largest or smallest partitions are tried for an exchange.
 const EXCHANGE_CANDIDATES: usize = 64;
@@ -83,8 +83,9 @@ impl Planner<'_> {
             && self.lack_of_room(index, to).is_none()
     }
 
-    /// Moves replicas of one topic until its counts differ by at most one. With `level_totals`, also
-    /// from a node that has one more of the topic and too many in all. Whether any moved.
+    /// Moves replicas of one topic until its per-node counts differ by at most one. With `level_totals`, it also moves
+    /// a replica from a node that has one more replica of the topic than another node and too many replicas in total.
+    /// Returns whether any replica moved.
     fn level_topic(&mut self, topic: usize, targets: &[NodeId], level_totals: bool) -> bool {
         let mut exhausted = BTreeSet::new();
         let mut has_moved = false;
@@ -122,8 +123,8 @@ impl Planner<'_> {
         }
     }
 
-    /// The replica whose size comes closest to levelling the two nodes' bytes along with their counts;
-    /// a follower if possible, because clients do not notice its move.
+    /// Picks the replica whose size best evens out the two nodes' bytes along with their replica counts. A follower is
+    /// preferred, because clients do not notice when a follower moves.
     fn replica_to_move(&self, topic: usize, from: NodeId, to: NodeId, gap: u64) -> Option<Index> {
         let (giver, taker) = (&self.nodes[&from], &self.nodes[&to]);
         let held = giver.held.get(&topic)?;
@@ -166,7 +167,8 @@ impl Planner<'_> {
         true
     }
 
-    /// The two replicas whose exchange leaves the smallest gap, if it closes at least a tenth of it.
+    /// Returns the two replicas whose exchange leaves the smallest gap in bytes between the nodes, provided that the
+    /// exchange closes at least a tenth of the gap.
     fn best_exchange(&self, full: NodeId, other: NodeId, gap: u64) -> Option<(Index, Index)> {
         let count = |node: NodeId, topic| self.nodes[&node].count(topic);
         let movable = |from: NodeId, to: NodeId| {
@@ -176,7 +178,8 @@ impl Planner<'_> {
         let mut large: Vec<_> = movable(full, other).collect();
         large.sort_unstable_by_key(|replica| Reverse(*replica));
         large.truncate(EXCHANGE_CANDIDATES);
-        // Across topics only where each topic's counts stay within one.
+        // Replicas of different topics are exchanged only if each topic's per-node counts still differ by at most one
+        // afterwards.
         let has_spare = |topic, from, to| count(from, topic) > count(to, topic);
         let topic_of = |index: Index| self.partitions[index].topic;
         let mut spare: Vec<_> = movable(other, full)
@@ -201,7 +204,8 @@ impl Planner<'_> {
         (gap.saturating_sub(left) >= BYTES_GAIN_MIN.max(gap / 10)).then_some((large, small))
     }
 
-    /// One round of handing preferred leaderships to replicas that have fewer. Whether any changed.
+    /// Runs one round of moving preferred leaderships to nodes that have fewer of them. Returns whether any preferred
+    /// leader changed.
     fn level_leaders(&mut self) -> bool {
         let mut has_changed = false;
         for topic in 0..self.topics.len() {
@@ -236,7 +240,7 @@ impl Planner<'_> {
         has_changed
     }
 
-    /// Names, for each topic that stays uneven for lack of room, a replica that should have moved.
+    /// For each topic that stays unbalanced because a node lacks capacity, reports one replica that should have moved.
     fn report_uneven_topics(&mut self, targets: &[NodeId]) {
         for topic in 0..self.topics.len() {
             let count = |node: &&NodeId| self.nodes[*node].count(topic);

@@ -1,6 +1,6 @@
-//! Gives partitions that have lost all their replicas new, empty ones.
+//! Assigns new, empty replicas to partitions that have lost all their replicas.
 //!
-//! Keeps I3: the leader epoch rises, and is marked as unclean.
+//! Keeps I3: the leader epoch is incremented and marked as unclean.
 
 use chronik_types::NodeId;
 
@@ -11,8 +11,8 @@ use crate::operation::{Move, Plan};
 use crate::record::{MetadataRecord, PartitionRegistration};
 
 impl Planner<'_> {
-    /// The plan and its records, for the partitions that `is_lost` selects. Each keeps its replication
-    /// factor as far as there are nodes for it.
+    /// Returns the plan and the records that recreate the partitions that `is_lost` selects. Each partition keeps its
+    /// replication factor if there are enough nodes.
     pub(crate) fn recreate(
         mut self,
         is_lost: impl Fn(&TopicImage, &PartitionRegistration) -> bool,
@@ -53,7 +53,8 @@ impl Planner<'_> {
                 bytes: 0,
             });
         }
-        // Only its loads count: nothing is copied, so no move is queued.
+        // Only the node loads of this plan are used. Its records are dropped, because there is no data to replicate and
+        // so no move to queue.
         let (plan, _) = self.finish(MoveCause::Reassign);
         (Plan { moves, ..plan }, records)
     }
@@ -69,7 +70,7 @@ impl Planner<'_> {
             }
             self.assign(index, replicas.clone());
         }
-        // Spreads the leaders.
+        // The replica list is rotated so that the leaders are spread over the nodes.
         let turns = index % replicas.len().max(1);
         replicas.rotate_left(turns);
         self.assign(index, replicas);
@@ -77,7 +78,7 @@ impl Planner<'_> {
     }
 }
 
-/// All new replicas are empty, so all are in sync.
+/// Returns the state of a recreated partition. All new replicas are empty, so all of them are in the ISR.
 fn recreated(before: &PartitionRegistration, replicas: &[NodeId]) -> PartitionRegistration {
     let leader_epoch = before.leader_epoch.next();
     PartitionRegistration {

@@ -14,7 +14,7 @@ use chronik_types::codec::{DecodeError, Reader, Writer};
 use super::{CLIENT_ID, IP, QuotaEntity, QuotaKey, QuotaName, QuotaValue, USER};
 use crate::error::{ApiError, ItemResult};
 
-/// The longest user or client id in an entity.
+/// The maximum length in bytes of a user name or client id in an entity.
 const NAME_BYTES_MAX: usize = 512;
 
 /// Kafka's AlterClientQuotas.
@@ -22,7 +22,7 @@ const NAME_BYTES_MAX: usize = 512;
 pub struct AlterClientQuotas {
     /// One entry per entity.
     pub entries: Vec<QuotaAlteration>,
-    /// Whether nothing is to be changed.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
@@ -57,7 +57,7 @@ impl QuotaAlteration {
                 (None, Some(_)) => {
                     return Err(invalid(format!("Invalid configuration key {name}")));
                 }
-                // Kafka removes a key that is not set without checking it.
+                // Kafka does not validate the name of a key that is being removed and is not set.
                 (None, None) => {}
             }
         }
@@ -86,7 +86,7 @@ fn parse_entity<'a>(
             let message = format!("A {kind} with a quota has at most {NAME_BYTES_MAX} bytes.");
             return Err(invalid(message));
         }
-        // Of a type that is named twice the last name counts, as in Kafka.
+        // If an entity type appears twice, the last name wins, as in Kafka.
         *slot = Some(name);
     }
     match (user.map(QuotaName::of), client_id.map(QuotaName::of), ip) {
@@ -106,7 +106,7 @@ fn parse_entity<'a>(
     }
 }
 
-/// An IPv4 or IPv6 address, the latter also in brackets, in the form that connections have.
+/// Parses an IPv4 or IPv6 address (the latter optionally in brackets) into the canonical form that connections use.
 pub(crate) fn parse_address(text: &str) -> Option<IpAddr> {
     let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
     let address: IpAddr = bare.unwrap_or(text).parse().ok()?;

@@ -12,19 +12,19 @@ const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
 const MATCH_ANY: i8 = 2;
 
-/// Selects entities.
+/// A filter that selects quota entities.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuotaFilter {
     components: BTreeMap<&'static str, Match>,
-    /// Whether an entity may have no part beyond the components.
+    /// Whether the filter rejects entities that have parts beyond its components.
     is_strict: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Match {
-    /// This name, or with `None` the default entity.
+    /// Matches this name; `None` matches the default entity.
     Exact(Option<String>),
-    /// Any name, and the default entity.
+    /// Matches any name, and also the default entity.
     Any,
 }
 
@@ -80,7 +80,7 @@ impl QuotaFilter {
 fn parse_match(kind: &str, match_type: i8, name: Option<&str>) -> ItemResult<Match> {
     let message = match (match_type, name) {
         (MATCH_EXACT, Some(name)) => {
-            // An address has several spellings, and entities have the canonical one.
+            // An IP address can be written in several ways, and entities store the canonical form.
             let address = parse_address(name).filter(|_| kind == IP);
             let name = address.map_or_else(|| name.to_owned(), |address| address.to_string());
             return Ok(Match::Exact(Some(name)));

@@ -1,5 +1,4 @@
-//! Round trips of every kind of record. The generators of their parts serve requests and answers
-//! too.
+//! Round-trip tests for every kind of record. The request and response tests reuse the generators defined here.
 
 use chronik_types::{LogIndex, ProducerId};
 use proptest::prelude::*;
@@ -246,7 +245,7 @@ proptest! {
         prop_assert_eq!(MetadataEntry::decode(&bytes), Ok(entry));
     }
 
-    /// I14: whatever the bytes are, reading them ends with a value or an error.
+    /// I14: decoding arbitrary bytes returns a value or an error.
     #[test]
     fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
         let _ = MetadataEntry::decode(&bytes);
@@ -274,11 +273,11 @@ fn unknown_kinds_and_newer_versions_are_refused_by_name() {
     .assert_eq(&[read(&[99, 0]), read(&[7, 5])].join("\n"));
 }
 
-/// What an earlier version had of a registration.
+/// Writes a partition registration in the format of an earlier version.
 fn write_earlier(registration: &PartitionRegistration, version: u8, w: &mut Writer) {
     registration.write(w, version);
     if version == 0 {
-        // Version 1 adds a count of added replicas and two missing values here.
+        // Version 0 lacks the last six bytes of version 1: the count of added replicas and two absent optional values.
         w.bytes.truncate(w.bytes.len() - 6);
     }
 }
@@ -317,7 +316,7 @@ fn records_and_snapshots_have_a_newer_version_only_while_a_partition_moves() {
 
 #[test]
 fn partitions_of_earlier_versions_are_read_from_logs_and_snapshots() {
-    // Snapshots have a version of their own.
+    // Snapshots are versioned separately from partition records.
     for (version, snapshot) in [(0, 0), (1, 1), (1, 2)] {
         read_earlier(version, snapshot);
     }
@@ -358,7 +357,7 @@ fn read_earlier(version: u8, snapshot: u8) {
     }
     let mut w = Writer::default();
     w.u8(snapshot);
-    // No index, no decision, no cluster; no features and no brokers; one topic.
+    // The snapshot has no applied index, last decision, cluster, features or brokers, and it has one topic.
     w.bytes.extend([0; 3]);
     w.bytes.extend([0; 8]);
     w.count(1);
@@ -395,7 +394,7 @@ fn an_image_of_version_1_says_nothing_about_disks() {
     image.apply(LogIndex::new(1), &entry);
     let mut bytes = image.encode().to_vec();
     bytes[0] = 1;
-    // Behind it are two counts and the next producer id.
+    // Removes the broker's `disk_full` flag, which is followed by two counts and the next producer id.
     bytes.remove(bytes.len() - 17);
     assert_eq!(crate::MetadataImage::decode(&bytes), Ok(image));
 }

@@ -1,18 +1,18 @@
-//! The kinds of requests and their numbers. An answer has the kind of its request.
+//! The kinds of controller requests and their wire numbers. A response has the same kind as its request.
 //!
 //! ```text
-//! head of a request or an answer: kind u8, version u8
+//! head of a request or a response: kind u8, version u8
 //! ```
-//! One table gives the kinds, so that a new one is missed by no `match` on them.
+//! All kinds are generated from one table, so that no `match` on them can miss a new kind.
 
 use chronik_types::codec::{DecodeError, Reader, Writer};
 
-/// The version each kind is written with, and the newest that is read.
+/// The version in which every kind is written, and the newest version that can be read.
 const VERSION: u8 = 0;
 
 macro_rules! kinds {
     ($($name:ident = $number:literal;)*) => {
-        /// What is asked, or answered.
+        /// The kind of a request or response.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         #[repr(u8)]
         pub(crate) enum RequestKind {
@@ -40,7 +40,7 @@ macro_rules! kinds {
     };
 }
 
-// Numbers are never given twice.
+// Numbers are never reused.
 kinds! {
     CreateCluster = 1;
     RegisterBroker = 2;
@@ -60,7 +60,7 @@ kinds! {
     Operate = 16;
     AdvanceMoves = 17;
     CompleteElections = 18;
-    // 30 is the envelope of `requester.rs`.
+    // 30 is reserved for the envelope in `requester.rs`.
     CreateAcls = 31;
     DeleteAcls = 32;
     AlterScramCredentials = 35;
@@ -75,7 +75,8 @@ impl RequestKind {
         w.u8(VERSION);
     }
 
-    /// Reads the head of `what`; unknown kinds and newer versions are refused.
+    /// Reads the head of a request or response, and refuses unknown kinds and newer versions. `what` names the message
+    /// in errors.
     pub(crate) fn read_head(r: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
         let number = r.u8()?;
         let version = r.u8()?;

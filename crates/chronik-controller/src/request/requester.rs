@@ -3,7 +3,8 @@
 //! ```text
 //! envelope: kind u8 (30), version u8, principal, address as text, request
 //! ```
-//! Sent from level 3 of `chronik.version`. A request of the node itself has no envelope.
+//! Envelopes are sent from level 3 of `chronik.version`. A request that the node makes on its own behalf has no
+//! envelope.
 
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use core::net::SocketAddr;
@@ -12,20 +13,20 @@ use chronik_types::Principal;
 
 use super::ControllerRequest;
 
-/// No `RequestKind` has this number.
+/// The kind and version bytes of an envelope. No `RequestKind` uses the number 30.
 const ENVELOPE: [u8; 2] = [30, 0];
 
 /// The client for which a node submits a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Requester {
-    /// Its identity.
+    /// The client's principal.
     pub principal: Principal,
-    /// Its address.
+    /// The client's address.
     pub address: SocketAddr,
 }
 
 impl ControllerRequest {
-    /// As [`Self::encode`], in an envelope if there is a requester.
+    /// Like [`Self::encode`], but wraps the request in an envelope if there is a requester.
     #[must_use]
     pub fn encode_for(&self, requester: Option<&Requester>) -> Vec<u8> {
         let Some(requester) = requester else {

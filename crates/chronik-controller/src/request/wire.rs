@@ -1,10 +1,10 @@
-//! Requests as bytes, for a node that forwards them to the active controller.
+//! The wire format of the requests that a node forwards to the active controller.
 //!
 //! ```text
 //! request: kind u8, version u8, body (the fields in the order of their declaration)
 //! ```
-//! Keeps I14: bytes that are no request are refused, and cost no more memory than they could hold.
-//! Absent: a length and a checksum, which belong to the message around these bytes.
+//! Keeps I14: malformed bytes are refused, and decoding allocates no more memory than the bytes could hold.
+//! Absent: a length and a checksum, which belong to the enclosing message.
 
 #[cfg(test)]
 mod tests;
@@ -33,7 +33,7 @@ use crate::record::{
 };
 
 impl ControllerRequest {
-    /// Its bytes.
+    /// Encodes the request.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::default();

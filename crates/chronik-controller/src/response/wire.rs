@@ -1,12 +1,13 @@
-//! Answers as bytes, for the node that forwarded the request.
+//! The wire format of the responses to a node that forwarded a request.
 //!
 //! ```text
-//! answer: kind u8 (that of its request), version u8, body
-//! result: ok bool, then the value, or an error: code i16, message option string
+//! response: kind u8 (the same as its request), version u8, body
+//! result:   ok bool, then the value, or an error: code i16, message option string
 //! ```
-//! Keeps I14: bytes that are no answer are refused, and cost no more memory than they could hold.
-//! Absent: a length and a checksum, which belong to the message around these bytes; and what a partition
-//! is given other replicas for, as who leads it serves all that there are.
+//! Keeps I14: malformed bytes are refused, and decoding allocates no more memory than the bytes could hold.
+//! Absent: a length and a checksum, which belong to the enclosing message; and a partition's ongoing reassignment,
+//! which
+//! the leader does not need because it serves all assigned replicas.
 
 #[cfg(test)]
 mod tests;
@@ -56,7 +57,7 @@ impl ControllerResponse {
         }
     }
 
-    /// Its bytes.
+    /// Encodes the response.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::default();
@@ -222,7 +223,7 @@ fn read_nothing(_: &mut Reader<'_>) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// Partitions in answers are of this version.
+/// The version in which partition states are encoded in responses.
 const OF_PARTITIONS: u8 = 1;
 
 fn write_partitions(w: &mut Writer, topics: &AlterPartitionResults) {

@@ -1,4 +1,4 @@
-//! Which open transactions count as hanging.
+//! Tests of which open transactions count as hanging.
 
 use chronik_types::ProducerEpoch;
 
@@ -16,7 +16,7 @@ fn identity(id: i64) -> ProducerIdentity {
     }
 }
 
-/// The open transactions of producers, each with its start offset.
+/// Builds open transactions from pairs of producer id and start offset.
 fn open(starts: &[(i64, i64)]) -> Vec<OpenTransaction> {
     let producer = |(id, start): &(i64, i64)| ActiveProducer {
         identity: identity(*id),

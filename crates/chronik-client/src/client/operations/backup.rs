@@ -1,4 +1,4 @@
-//! The backup of one node, from DescribeOperations.
+//! The backup status of one node, from DescribeOperations.
 
 use std::time::Duration;
 
@@ -8,34 +8,35 @@ use chronik_types::Uuid;
 
 use super::operation::count;
 
-/// How far the store has the partitions that a node leads.
+/// The backup progress of the partitions that a node leads.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeBackup {
-    /// Its `chronik.remote.url`.
+    /// The node's `chronik.remote.url`.
     pub url: String,
-    /// `None` until it has reached the store.
+    /// The store's id; `None` until the node has reached the store.
     pub store_id: Option<Uuid>,
-    /// Its `chronik.remote.upload.interval.ms`.
+    /// The node's `chronik.remote.upload.interval.ms`.
     pub interval: Duration,
-    /// Its `chronik.remote.restore.window.ms`; `None` if it deletes nothing.
+    /// The node's `chronik.remote.restore.window.ms`; `None` if the node deletes nothing from the store.
     pub window: Option<Duration>,
-    /// Those that it leads and backs up.
+    /// The number of partitions that the node leads and backs up.
     pub partitions: u64,
-    /// The committed offsets that the store lacks.
+    /// The number of committed offsets that are not in the store yet.
     pub lag_offsets: u64,
-    /// The oldest of their records is at most this old.
+    /// An upper bound on the age of the oldest committed record that is not in the store yet.
     pub lag: Duration,
-    /// The partition that has that record.
+    /// The partition with the oldest record that is not in the store yet.
     pub lagging_partition: Option<String>,
-    /// Since its last stored round, which has the groups' offsets; `None` before the first.
+    /// The time since the node last stored an upload round, which includes the groups' offsets; `None` before the first
+    /// round.
     pub round_age: Option<Duration>,
     /// Whether `lag` or `round_age` exceeds two intervals.
     pub is_behind: bool,
-    /// Why its last attempt has failed.
+    /// The error of the last upload attempt, if it failed.
     pub error: Option<String>,
     /// Topics whose first backup is not finished; at most 1,000.
     pub incomplete_topics: Vec<String>,
-    /// Partitions that have lately lost records which the store still has; at most 1,000.
+    /// Partitions that have recently lost records which are still in the store; at most 1,000.
     pub shortened_partitions: Vec<String>,
 }
 

@@ -21,26 +21,26 @@ pub enum Operation {
     Drain(NodeId),
     /// Ends a node's drain or removal.
     Undrain(NodeId),
-    /// Drains a node, takes its vote away and unregisters it.
+    /// Drains a node, removes it from the voters and unregisters it.
     RemoveNode(NodeId),
-    /// As [`Self::RemoveNode`], but a replica that no other node can take is dropped.
+    /// Like [`Self::RemoveNode`], but drops any replica that cannot be placed on another node.
     RemoveNodeAndShrink(NodeId),
-    /// Gives partitions whose replicas are all on lost nodes new, empty replicas.
+    /// Assigns new, empty replicas to the partitions whose replicas are all on lost nodes.
     RecreatePartitions {
         /// The nodes whose data is lost.
         lost: Vec<NodeId>,
-        /// The topics; all if there is none.
+        /// The topics to recreate partitions in. An empty list means all topics.
         topics: Vec<String>,
     },
-    /// Gives every partition of a topic this number of replicas.
+    /// Sets the replication factor of every partition of a topic.
     SetReplicationFactor(String, i16),
-    /// Gives partitions of a topic the same replicas.
+    /// Reassigns several partitions of a topic to the same replicas.
     Reassign {
         /// The topic.
         topic: String,
-        /// Its partitions that are to move.
+        /// The partitions to move.
         partitions: Vec<PartitionId>,
-        /// Their replicas afterwards, preferred leader first.
+        /// The target replicas, preferred leader first.
         replicas: Vec<NodeId>,
     },
     /// Evens out replicas, bytes and leaders.
@@ -52,7 +52,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// The node that it is about.
+    /// The node that the operation applies to, if any.
     pub const fn node(&self) -> Option<NodeId> {
         match self {
             Self::AddVoter(node)
@@ -121,16 +121,16 @@ impl Operation {
     }
 }
 
-/// What an operation does, or would do.
+/// The effects of an operation, or the effects that it would have in a dry run.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Plan {
-    /// Why the operation was refused. Nothing was changed then.
+    /// The error, if the operation was refused. In that case nothing was changed.
     pub refusal: Option<ClientError>,
-    /// The moves that it adds, or cancels.
+    /// The moves that the operation adds or cancels.
     pub moves: Vec<Move>,
-    /// Each node before and after; empty if the operation moves no data.
+    /// The load of each node before and after the operation. Empty if the operation moves no data.
     pub nodes: Vec<PlannedNode>,
-    /// The partitions that it cannot handle.
+    /// The partitions that the operation cannot handle.
     pub unplaced: Vec<Unplaced>,
 }
 
@@ -141,35 +141,35 @@ pub struct Move {
     pub topic: String,
     /// The partition.
     pub partition: PartitionId,
-    /// Its replicas before.
+    /// The replicas before the move.
     pub from: Vec<NodeId>,
-    /// Its replicas afterwards.
+    /// The replicas after the move.
     pub to: Vec<NodeId>,
     /// The bytes to replicate.
     pub bytes: u64,
 }
 
-/// What a plan means for one node.
+/// The effect of a plan on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PlannedNode {
     /// The node.
     pub node: NodeId,
-    /// What it holds now.
+    /// The node's current load.
     pub before: NodeLoad,
-    /// What it holds once all moves are complete.
+    /// The node's load once all moves are complete.
     pub after: NodeLoad,
-    /// Its disk afterwards, if it reported one.
+    /// The node's disk usage once all moves are complete, if the node reported its disk.
     pub disk_after: Option<NodeDisk>,
 }
 
-/// What a node holds.
+/// The replicas, leaders and bytes on a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NodeLoad {
-    /// Partition replicas.
+    /// The number of partition replicas.
     pub replicas: u64,
-    /// Partitions whose preferred leader it is.
+    /// The number of partitions for which the node is the preferred leader.
     pub leaders: u64,
-    /// The bytes of its replicas.
+    /// The total size of the node's replicas in bytes.
     pub bytes: u64,
 }
 
@@ -180,13 +180,13 @@ pub struct Unplaced {
     pub topic: String,
     /// The partition.
     pub partition: PartitionId,
-    /// The cause, for people.
+    /// A human-readable reason.
     pub reason: String,
 }
 
 impl Plan {
-    /// Fails with the two codes after which the request may be repeated. All others are final,
-    /// even those that are retriable in other APIs.
+    /// Converts a response to a plan. NOT_CONTROLLER and REQUEST_TIMED_OUT are returned as errors, because the request
+    /// may be retried after them. Any other code is a final refusal, even if it is retriable in other APIs.
     pub(super) fn read(response: m::OperateClusterResponse) -> Result<Self, ClientError> {
         let message = response.error_message.as_deref();
         let checked = ClientError::check(ApiKey::OperateCluster, "", response.error_code, message);
@@ -241,7 +241,7 @@ impl PlannedNode {
     }
 }
 
-/// A negative count means unknown, and adds nothing to a sum.
+/// Converts a count from the wire. A negative count means unknown and becomes 0, so that it does not affect a sum.
 pub(super) fn count(value: impl Into<i64>) -> u64 {
     u64::try_from(value.into()).unwrap_or(0)
 }

@@ -13,85 +13,85 @@ use super::operation::{Move, count};
 /// The operations of a cluster at one moment.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Operations {
-    /// The address of the node that responded. Its metadata is at least this recent.
+    /// The address of the node that responded. That node's metadata is at least as recent as this state.
     pub source: String,
     /// The finalised level of `chronik.version`.
     pub feature_level: i16,
-    /// The throttle of moves; `None` if there is none.
+    /// The replication throttle for moves; `None` if moves are not throttled.
     pub move_bytes_per_second: Option<u64>,
-    /// The most partitions that replicate to new nodes at a time.
+    /// The maximum number of partitions that replicate to new nodes at the same time.
     pub concurrent_moves_max: u64,
     /// Every registered broker and every voter.
     pub nodes: BTreeMap<NodeId, NodeState>,
     /// Queued and running moves, if they were requested.
     pub moves: Vec<MoveProgress>,
-    /// The operator's next step while nodes are down.
+    /// The recommended next step for the operator while nodes are down.
     pub advice: Option<String>,
     /// The topics with `chronik.remote.backup=false`.
     pub opted_out_topics: Vec<String>,
-    /// The topics with `remote.storage.enable=true`. Release 0.3.0 names none.
+    /// The topics with `remote.storage.enable=true`. Release 0.3.0 does not report them.
     pub tiered_topics: Vec<String>,
 }
 
 /// One node in [`Operations`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeState {
-    /// Its software version; `None` if it did not respond or is too old to report it.
+    /// The node's software version; `None` if the node did not respond or is too old to report it.
     pub version: Option<String>,
-    /// The highest level of `chronik.version` that it supports; `None` if it is not registered.
+    /// The highest level of `chronik.version` that the node supports; `None` if the node is not registered.
     pub feature_level_max: Option<i16>,
-    /// Whether the controller counts it as down.
+    /// Whether the controller has fenced the node, and so treats it as down.
     pub fenced: bool,
-    /// Whether it votes in the metadata quorum.
+    /// Whether the node is a voter of the metadata quorum.
     pub voter: bool,
-    /// Whether it is in maintenance mode.
+    /// Whether the node is in maintenance mode.
     pub maintenance: bool,
-    /// Whether it is giving up its replicas.
+    /// Whether the node is being drained or removed.
     pub drain: DrainState,
-    /// Its partition replicas.
+    /// The number of partition replicas on the node.
     pub replicas: u64,
-    /// The partitions that it leads.
+    /// The number of partitions that the node leads.
     pub leaders: u64,
-    /// Its replicas that are not in the ISR.
+    /// The number of the node's replicas that are not in the ISR.
     pub out_of_sync_replicas: u64,
-    /// Why stopping it now would do harm; empty if it would not.
+    /// The reasons why it is unsafe to stop the node now; empty if it is safe.
     pub restart_blockers: Vec<String>,
-    /// Why its drain or removal does not proceed.
+    /// The reason why the node's drain or removal makes no progress.
     pub stall: Option<String>,
-    /// What is wrong with its TLS files, each as the end of a sentence about the node.
+    /// The problems with the node's TLS files, each worded to complete a sentence about the node.
     pub tls_faults: Vec<String>,
-    /// The same for its disk.
+    /// The problems with the node's disk, each worded to complete a sentence about the node.
     pub disk_faults: Vec<String>,
-    /// The name of the cause, if it has stepped aside because it holds up the others.
+    /// The name of the cause, if the node has stepped aside because it was slowing down the others.
     pub aside_cause: Option<String>,
-    /// `None` if it has no store, or did not respond.
+    /// The node's backup status; `None` if the node has no store or did not respond.
     pub backup: Option<NodeBackup>,
 }
 
-/// How far a node is on its way out of the cluster.
+/// Whether a node is being drained or removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum DrainState {
-    /// It takes replicas.
+    /// The node accepts new replicas.
     #[default]
     Off,
-    /// Its replicas are moving, or have moved, to other nodes.
+    /// The node's replicas are moving, or have moved, to other nodes.
     Draining,
-    /// It drains, and is then unregistered.
+    /// The node is being drained and will then be unregistered.
     Removing,
 }
 
 /// A queued or running move.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MoveProgress {
-    /// What moves.
+    /// The planned move.
     pub planned: Move,
-    /// The operation behind it: `reassign`, `replication-factor`, `rebalance`, `drain` or `kafka-api`.
+    /// The operation that caused the move: `reassign`, `replication-factor`, `rebalance`, `drain` or `kafka-api`.
     pub cause: String,
-    /// Whether it is running, not queued.
+    /// Whether the move is running rather than queued.
     pub started: bool,
     /// The bytes that the new replicas already have.
     pub copied_bytes: u64,
-    /// Why it does not proceed.
+    /// The reason why the move makes no progress.
     pub stall: Option<String>,
 }
 
@@ -155,12 +155,12 @@ impl NodeState {
         }
     }
 
-    /// Whether it is running and all its replicas are in sync.
+    /// Whether the node is running and all its replicas are in sync.
     pub const fn is_caught_up(&self) -> bool {
         !self.fenced && self.out_of_sync_replicas == 0
     }
 
-    /// Whether its drain or removal is unfinished.
+    /// Whether the node's drain or removal is unfinished.
     pub const fn is_leaving(&self) -> bool {
         match self.drain {
             DrainState::Off => false,
@@ -187,7 +187,7 @@ impl MoveProgress {
         }
     }
 
-    /// Whether a rebalance planned it.
+    /// Whether the move is part of a rebalance.
     pub fn is_rebalance(&self) -> bool {
         self.cause == "rebalance"
     }

@@ -1,4 +1,4 @@
-//! Every kind of request goes through its bytes, and nothing but the whole of them is taken.
+//! Every kind of request round-trips through its encoding, and truncated or trailing bytes are refused.
 
 use chronik_types::{Durability, NodeId};
 use proptest::collection::{btree_map, vec};
@@ -187,7 +187,7 @@ fn feature_update() -> impl Strategy<Value = FeatureUpdate> {
     })
 }
 
-/// Any request of a kind. A kind without an arm does not compile, so none stays untested.
+/// Generates arbitrary requests of one kind. The `match` is exhaustive, so no kind stays untested.
 fn request_of(kind: RequestKind) -> BoxedStrategy<ControllerRequest> {
     use ControllerRequest as Request;
     match kind {
@@ -346,7 +346,7 @@ proptest! {
         }
     }
 
-    /// I14: whatever the bytes are, reading them ends with a value or an error.
+    /// I14: decoding arbitrary bytes returns a value or an error.
     #[test]
     fn a_request_of_any_bytes_is_read_or_refused(body: Vec<u8>) {
         for kind in RequestKind::ALL {
@@ -370,7 +370,7 @@ fn unknown_requests_and_newer_versions_are_refused_by_name() {
 
 #[test]
 fn a_request_that_lies_about_its_length_allocates_nothing() {
-    // 2^32-1 topics in six bytes.
+    // A six-byte request that claims to contain 2^32-1 topics.
     let bytes = [RequestKind::CreateTopics as u8, 0, 0xff, 0xff, 0xff, 0xff];
     assert_eq!(
         ControllerRequest::decode(&bytes),

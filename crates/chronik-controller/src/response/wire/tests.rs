@@ -1,4 +1,4 @@
-//! Every kind of answer goes through its bytes, and nothing but the whole of them is taken.
+//! Every kind of response round-trips through its encoding, and truncated or trailing bytes are refused.
 
 use chronik_types::{NodeId, Uuid};
 use proptest::collection::{btree_map, vec};
@@ -10,7 +10,7 @@ use crate::operation::{Disk, Load, Move, NodeChange, Unplaced};
 use crate::record::Reassignment;
 use crate::record::tests::{nodes, registration, resource, topic_id, topic_name, topic_ref};
 
-/// What `value` gives, or an error.
+/// Generates either a value from `value` or an error.
 fn result<T: std::fmt::Debug>(
     value: impl Strategy<Value = T>,
 ) -> impl Strategy<Value = ItemResult<T>> {
@@ -51,13 +51,13 @@ fn partitions() -> impl Strategy<Value = AlterPartitionResults> {
     btree_map(topic_id(), vec(partition, 0..3), 0..3)
 }
 
-/// An outcome for each of some partitions.
+/// Generates results for a few partitions.
 fn each() -> impl Strategy<Value = PartitionResults> {
     let partition = (any::<i32>().prop_map(PartitionId::new), result(Just(())));
     vec((any::<String>(), vec(partition, 0..3)), 0..3)
 }
 
-/// Any answer of a kind. A kind without an arm does not compile, so none stays untested.
+/// Generates arbitrary responses of one kind. The `match` is exhaustive, so no kind stays untested.
 fn response_of(kind: RequestKind) -> BoxedStrategy<ControllerResponse> {
     use ControllerResponse as Response;
     let nothing = || result(Just(()));
@@ -172,7 +172,7 @@ fn plan() -> impl Strategy<Value = Plan> {
     })
 }
 
-/// One answer of every kind.
+/// One response of every kind.
 fn responses() -> impl Strategy<Value = Vec<ControllerResponse>> {
     let kinds = RequestKind::ALL.iter();
     kinds.map(|kind| response_of(*kind)).collect::<Vec<_>>()
@@ -200,7 +200,7 @@ proptest! {
         }
     }
 
-    /// I14: whatever the bytes are, reading them ends with a value or an error.
+    /// I14: decoding arbitrary bytes returns a value or an error.
     #[test]
     fn an_answer_of_any_bytes_is_read_or_refused(body: Vec<u8>) {
         for kind in RequestKind::ALL {
@@ -234,7 +234,7 @@ fn unknown_answers_newer_versions_and_unknown_errors_are_refused() {
             .expect_err("refused")
             .to_string()
     };
-    // The last one is a RemoveBroker that failed with error 9,999.
+    // The last input is a RemoveBroker response with the unknown error code 9,999.
     let errors = [
         read(&[99, 0]),
         read(&[5, 5]),
