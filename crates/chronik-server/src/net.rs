@@ -1,6 +1,6 @@
 //! Client sockets: binding, reading request frames, writing responses.
 //!
-//! Absent: what a request means (`api`), and where data lives.
+//! Absent: request handling (`api`) and storage.
 
 pub(crate) mod bind;
 pub(crate) mod frame_reader;

@@ -1,11 +1,11 @@
 //! Constructs a node in the order of dependencies, and stops it.
 //!
 //! ```text
-//! HTTP ─► data directory ─► recovery of logs ─► metadata log ─► listeners ─► lifecycle (beside)
+//! HTTP ─► data directory ─► recovery of logs ─► metadata log ─► listeners ─► lifecycle (in the background)
 //! ```
 //!
-//! [`Node::start`] returns when the listeners are bound: no stage waits for consensus; that is
-//! the lifecycle's state. A single node takes the same path with a quorum of one.
+//! [`Node::start`] returns when the listeners are bound. No stage waits for consensus; the lifecycle task does that. A
+//! single node takes the same path with a quorum of one.
 
 mod adjustments;
 mod background;
@@ -46,7 +46,7 @@ use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::telemetry::health::Stage;
 use crate::telemetry::log_levels::{LogLevels, NoLogLevels};
 
-/// A clean stop gives up after this long; nothing acknowledged depends on it.
+/// The timeout of a clean shutdown. No acknowledged write depends on the shutdown completing.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running node.
@@ -61,30 +61,30 @@ pub struct Node {
     tasks: Owners,
 }
 
-/// What the binary supplies, so that the server and the simulation need not compile it.
+/// The components that the binary supplies, so that the server crate and the simulation need not compile them.
 #[derive(Default)]
 pub struct Plugins {
     /// The web console.
     pub console: Option<Console>,
     /// The built-in schema registry.
     pub registry: Option<Arc<dyn SchemaRegistry>>,
-    /// That of `chronik.remote.url`.
+    /// The object store at `chronik.remote.url`.
     pub store: Option<Store>,
     /// The writer and the catalog of `chronik.table.url`.
     pub tables: Option<Arc<dyn TableEngine>>,
-    /// Gets the lines of the process's log.
+    /// Receives the log lines of the process.
     pub events: Arc<crate::diagnostics::EventLog>,
-    /// For the requests to identity providers, and for alerts.
+    /// The HTTP proxies for requests to identity providers and for alerts.
     pub proxies: chronik_http::Proxies,
 }
 
 impl Node {
-    /// Starts a node without a console or a schema registry, whose log levels cannot be changed.
+    /// Starts a node that has no console, no schema registry, and fixed log levels.
     pub async fn start(env: Env, config: NodeConfig) -> Result<Self, StartError> {
         Self::start_with(env, config, Arc::new(NoLogLevels), Plugins::default()).await
     }
 
-    /// As [`Self::start`], with a schema registry or the backup's store.
+    /// Like [`Self::start`], but with an optional schema registry and backup store.
     pub async fn start_with_services(
         env: Env,
         config: NodeConfig,
@@ -113,7 +113,8 @@ impl Node {
     pub async fn until_ready(&self) {
         self.broker.health.reached(Stage::Ready).await;
         let listening: Vec<String> = self.kafka.iter().map(ToString::to_string).collect();
-        // The class is the cluster's, from its metadata; the setting only forms a new one.
+        // The default durability comes from the cluster's metadata. The setting applies only when a new cluster is
+        // formed.
         let durability = self.broker.image().default_durability();
         let asked = self.broker.config.durability;
         if self.broker.config.given("chronik.durability").is_some() && asked != durability {
@@ -123,19 +124,19 @@ impl Node {
         tracing::info!(event = "ready", kafka = listening.join(","), %durability, "ready");
     }
 
-    /// The Kafka addresses listened on, in the order of the settings.
+    /// The bound addresses of the Kafka listeners, in the order of the settings.
     #[must_use]
     pub fn kafka_addresses(&self) -> &[SocketAddr] {
         &self.kafka
     }
 
-    /// The address of the health pages, if there are any.
+    /// The address of the HTTP listener, if it is enabled.
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http
     }
 
-    /// The address of the schema registry, if it is on.
+    /// The address of the schema registry, if it is enabled.
     #[must_use]
     pub fn registry_address(&self) -> Option<SocketAddr> {
         self.registry
@@ -152,20 +153,20 @@ impl Node {
         }))
     }
 
-    /// For the client that applies the files of `chronik.apply`.
+    /// Returns super user access for the client that applies the files of `chronik.apply`.
     #[must_use]
     pub fn startup_access(&self) -> StartupAccess {
         StartupAccess::new(&self.broker, &self.services)
     }
 
-    /// What a simulation may see of it.
+    /// Returns a read-only view of this node for simulations and tests.
     #[must_use]
     pub fn inspector(&self) -> Inspector {
         Inspector::new(&self.broker, self.raft.leadership())
     }
 
-    /// Stops: what this node leads is backed up and handed over, no new requests, everything checkpointed,
-    /// marked clean.
+    /// Shuts the node down: backs up and hands over the partitions that it leads, stops accepting requests, checkpoints
+    /// the logs and marks the shutdown as clean.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(self.stop())
     }
@@ -175,7 +176,7 @@ impl Node {
         // In a cluster the next leader uploads the records that arrive meanwhile.
         Box::pin(self.services.remote.flush_before_stop()).await;
         lifecycle::leave(&self.broker, &self.raft).await;
-        // A disk that hangs costs only the last events.
+        // The timeout ensures that a hung disk only loses the last diagnostic events, and does not block the shutdown.
         let _ =
             tokio::time::timeout(Duration::from_secs(1), self.services.diagnostics.save()).await;
         self.tasks.shutdown().await;
@@ -183,8 +184,8 @@ impl Node {
         let replicas = &self.broker.replicas;
         replicas.stop_fetchers();
         replicas.replication().high_watermarks.write(replicas);
-        // A process that never registered has written nothing: the clean-shutdown marker keeps the
-        // previous broker epoch.
+        // A process that never registered has written nothing, so the clean-shutdown marker keeps the previous broker
+        // epoch.
         let before = self.previous_run.unreplaced_broker_epoch();
         let broker_epoch = replicas.broker_epoch(&self.broker.image()).or(before);
         let stop = async {

@@ -1,10 +1,11 @@
 //! The protocol between nodes. It has its own listener and API, so that no client can pose as a replica.
 //!
 //! ```text
-//! connect ─► TLS, if set ─► hello (who, to whom, which cluster, a nonce) ─► proof of the cluster's secret, both ways
-//!   ─► requests (key, correlation, body) and answers (correlation, status, body), one class each, with checksums
+//! connect ─► TLS, if set ─► handshake (caller, target, cluster id, nonce) ─► mutual proof of the cluster secret
+//!   ─► requests (key, correlation, body) and responses (correlation, status, body) of one channel, with checksums
 //! ```
-//! Each peer has one connection per channel, so that a slow request does not delay those of other channels. No request
+//! Each peer has one connection per channel, so that a slow request does not delay the requests of other channels. No
+//! request
 //! is read before the peer has proven that it belongs to this cluster, which protects I3 and I4. `chronik-raft` and the
 //! controller interpret the messages.
 
@@ -46,9 +47,9 @@ impl From<RpcClass> for Channel {
 pub(crate) enum PeerApiKey {
     /// A message of the metadata log.
     Raft(RpcKind),
-    /// A node's identity and state, before the cluster is formed.
+    /// Requests a node's identity and state, before the cluster is formed.
     Introduce,
-    /// An empty voter is asked to be part of a cluster.
+    /// Requests that a voter with an empty directory take part in forming a cluster.
     Form,
     /// A request to the controller.
     Submit,
@@ -58,27 +59,27 @@ pub(crate) enum PeerApiKey {
     ReplicaFetch,
     /// A node with an empty directory asks to join the cluster.
     Join,
-    /// Before a recovery: how far a survivor's metadata log is, and whether it has a leader.
+    /// Before a quorum recovery, requests where a survivor's metadata log ends and whether the survivor has a leader.
     Survey,
-    /// Keeps a survivor out of other nodes' recoveries for a while.
+    /// Reserves a survivor for one quorum recovery, so that it refuses other recoveries for a while.
     ReserveRecovery,
     /// The quorum's state, from the leader of the metadata log.
     DescribeQuorum,
     /// A node's version, disk and replica sizes.
     NodeReport,
-    /// The state of a node's TLS files, or whether it would accept a certificate.
+    /// Requests the state of a node's TLS files, or checks whether the node would accept a certificate.
     TlsReport,
-    /// A range of a partition, for the repair of a corrupt segment.
+    /// Fetches a range of a partition, to repair a corrupt segment.
     RangeFetch,
     /// Verifies that partitions are in a transaction, or adds them.
     CheckPartitions,
     /// Transaction markers for partitions that the node leads.
     WriteMarkers,
-    /// The time of a voter's wall clock.
+    /// Requests a voter's wall clock time.
     WallClock,
-    /// Where a node's logs of offline partitions end.
+    /// Requests the log end offsets of a node's replicas of offline partitions.
     LogEnds,
-    /// The last epochs of replicas, for an election by log ends.
+    /// Requests the last leader epochs of replicas, for an election that compares log ends.
     LogTails,
     /// The latency of a node's disk.
     DiskLatency,
@@ -92,9 +93,9 @@ pub(crate) enum PeerApiKey {
     ShareState,
     /// Appends a batch to a partition of a dead-letter topic.
     DeadLetters,
-    /// A request for the schema registry on the leader of `_schemas`.
+    /// A schema registry request, forwarded to the leader of `_schemas`.
     Registry,
-    /// Tests a link, and exchanges what both nodes have waited for.
+    /// Tests the link between two nodes, and exchanges their reports of what they have been waiting for.
     Probe,
 }
 

@@ -1,4 +1,5 @@
-//! A user's request to the schema registry: its ACLs, its way to the leader of `_schemas`, and the audit log.
+//! Handles a user's request to the schema registry: checks ACLs, routes it to the leader of `_schemas`, and writes the
+//! audit log.
 //!
 //! Keeps I12: a request waits for a leader only until its deadline, and then gets a 5xx response.
 //! Keeps I17: a 404 is sent only by a leader that has confirmed its leadership, because clients take it as final.
@@ -35,12 +36,13 @@ use crate::coordinator::registry::{PARTITION, RegistryCoordinator, Unserved};
 use crate::peer::{Channel, PeerApiKey};
 
 const PEER: (Channel, PeerApiKey) = (Channel::Console, PeerApiKey::Registry);
-/// How long a request waits for a leader: a broker session and an election, within what clients wait.
+/// A request waits for a leader for one broker session timeout plus this time for the election. The two limits below
+/// keep the total within client timeouts.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
 const LEADER_WAIT_MIN: Duration = Duration::from_secs(5);
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(25);
 const RETRY: Duration = Duration::from_millis(50);
-/// The longest that an attempt on this node takes; `call_peer` limits the others.
+/// The timeout of an attempt that this node serves itself. `call_peer` has its own timeout for forwarded attempts.
 const ATTEMPT_MAX: Duration = Duration::from_secs(6);
 
 /// A request with the user that has sent it.
@@ -232,7 +234,7 @@ impl Registry {
         }
     }
 
-    /// Loads `_schemas` again if that is the partition, and the load has skipped a corrupt range.
+    /// Reloads the registry if `partition` is `_schemas` and the last load skipped a corrupt range.
     pub(crate) fn reload(&self, partition: &crate::replica::partition::Partition) {
         if let Some(coordinator) = &self.coordinator {
             coordinator.reload(&self.node.image(), partition);
@@ -300,7 +302,8 @@ impl Registry {
         Ok(response)
     }
 
-    /// A leader that was replaced unawares lacks the schemas that its successor has registered.
+    /// Confirms that this node still leads `_schemas`. A leader that was replaced without noticing lacks the schemas
+    /// that its successor has registered.
     async fn confirm_leader(self: &Arc<Self>, leader: Option<(NodeId, LeaderEpoch)>) -> bool {
         leader.is_some_and(|(node, _)| node == self.node.config.node_id)
             && self.node.confirm_metadata().await

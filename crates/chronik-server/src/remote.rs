@@ -1,16 +1,16 @@
 //! The backup and tiered storage: everything that this node does with the store of `chronik.remote.url`
 //! (decisions 0042, 0044 and 0046).
 //!
-//! - `supervisor`: the rounds, and the jobs that each check of the partitions starts.
-//! - `led`: the state machines of one partition. `upload`, `eviction` and `sweep` make their requests.
-//! - `store_check`, `catalog`, `offsets`, `index`, `store_marks`: the objects of the node and the cluster.
-//! - `reader`: evicted records for clients.
-//! - `flush`: a round on request.
-//! - `status`: what the operator sees.
+//! - `supervisor`: starts the backup rounds, checks the partitions, and starts the jobs that are due.
+//! - `led`: the state machines of one partition. `upload`, `eviction` and `sweep` send their requests to the store.
+//! - `store_check`, `catalog`, `offsets`, `index`, `store_marks`: the objects that belong to a node or the cluster.
+//! - `reader`: reads evicted records for clients.
+//! - `flush`: runs a backup round on request.
+//! - `status`: the state that operators see.
 //!
-//! Keeps: no partition waits for another's request, except for a free slot (`lane`). Nothing else waits for the
-//! store, except readers of evicted records, the removal of tombstones, for a limited time, and all deletion from
-//! tiered topics. Absent: the decisions (`chronik-remote`).
+//! Keeps: no partition waits for another partition's request, except to get a free slot (`lane`). Only three other
+//! things wait for the store: reads of evicted records, the removal of tombstones (for a limited time), and any
+//! deletion from tiered topics. Absent: the decision logic (`chronik-remote`).
 
 mod catalog;
 mod context;
@@ -52,7 +52,7 @@ use self::status::Facts;
 pub(crate) use self::supervisor::run;
 use crate::broker::Broker;
 
-/// The backup and the tier of one node. A node without a store has one too, which serves only local records.
+/// The backup and the tiered storage of one node. On a node without a store, it serves only local records.
 pub(crate) struct Remote {
     node: Arc<Broker>,
     store: Option<Store>,
@@ -61,7 +61,7 @@ pub(crate) struct Remote {
     /// The partitions that this node leads and backs up, as of the last check.
     led: Mutex<BTreeMap<PartitionKey, Arc<Led>>>,
     facts: Mutex<Facts>,
-    /// Ends the pause between two checks of the partitions.
+    /// Wakes the supervisor, so that it checks the partitions without waiting for the next tick.
     wake: Notify,
     reader: Reader,
 }
@@ -94,7 +94,7 @@ impl Remote {
         })
     }
 
-    /// The topics in the store's newest catalog. The error is the reason why they cannot be read.
+    /// The topics in the store's newest catalog, or the reason why it cannot be read.
     pub(crate) async fn restorable_topics(&self) -> Result<Vec<CatalogTopic>, String> {
         let archive = self.archive().ok_or("the node has no chronik.remote.url")?;
         let topics = catalog::restorable_topics(archive).await;

@@ -1,12 +1,14 @@
 //! Reports the state of the metadata quorum, on any node.
 //!
-//! Only the leader knows the progress of the other members, so a follower asks it. A node reports its own image's lag
-//! and its last contact with the leader even without a leader, so that a stale image can be recognised. Times are sent
-//! as ages, because clocks differ between machines. `membership.rs` changes the members.
+//! Only the leader knows the progress of the other members, so a follower requests the state from the leader. A node
+//! reports its own image's lag and its last contact with the leader even if there is no leader, so that a stale image
+//! can be recognised. Times are sent as ages, because clocks differ between machines. Membership changes are in
+//! `membership.rs`.
 //!
 //! ```text
-//! answer of the leader: leader i32, term u64, high watermark u64, replicas
-//! a replica:            member, address, whether it votes, log end, heard, caught up (options, ms)
+//! leader's response: leader i32, term u64, high watermark u64, replicas
+//! replica:           member, address, is voter, log end, ms since last contact, ms since caught up (last three
+//! optional)
 //! ```
 
 use std::collections::BTreeSet;
@@ -25,8 +27,8 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 
 /// How long `describe` waits for a leader and its response.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// After this long without contact, a leader no longer counts as one, and a follower counts as having none. openraft
-/// keeps reporting the last leader in both cases.
+/// After this long without contact, a leader no longer considers itself the leader, and a follower considers itself
+/// leaderless. The timeout is needed because openraft keeps reporting the last leader in both cases.
 pub(crate) const LEADER_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The backoff before a retry with the same leader.
 const RETRY: Duration = Duration::from_millis(100);
@@ -44,15 +46,15 @@ pub(crate) struct Quorum {
     pub(crate) replicas: Vec<QuorumReplica>,
 }
 
-/// One copy of the metadata log.
+/// One replica of the metadata log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct QuorumReplica {
     pub(crate) member: Member,
-    /// The address of its internal listener; empty on a single node.
+    /// The address of the replica's internal listener; empty on a single node.
     pub(crate) address: String,
     /// False for an observer.
     pub(crate) is_voter: bool,
-    /// The exclusive end of its log.
+    /// The exclusive end of the replica's log.
     pub(crate) log_end: Option<u64>,
     pub(crate) heard_ago: Option<Duration>,
     pub(crate) caught_up_ago: Option<Duration>,
@@ -65,7 +67,8 @@ pub(crate) struct ImageAge {
     pub(crate) end: u64,
     /// The last high watermark that this node has learned.
     pub(crate) high_watermark: u64,
-    /// The time since the last contact with the leader, or on the leader with a majority; `None` if there was none.
+    /// The time since the last contact with the leader (on the leader: with a majority), or `None` if there has been no
+    /// contact.
     pub(crate) contact_ago: Option<Duration>,
 }
 
@@ -75,13 +78,13 @@ impl ImageAge {
         self.high_watermark.saturating_sub(self.end)
     }
 
-    /// For `/metrics`.
+    /// Adds the image's gauges to a scrape of `/metrics`.
     pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
         let help = "End offset of the metadata log as applied on this node.";
         scrape.gauge("metadata_end_offset", help, self.end);
         let help = "Committed metadata log entries that this node has not applied yet.";
         scrape.gauge("metadata_behind", help, self.behind());
-        // Absent until the first contact.
+        // This gauge is omitted until the first contact.
         if let Some(ago) = self.contact_ago {
             let help = "Time since the last contact with the controller; on the controller, with a majority.";
             let millis = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
@@ -90,7 +93,7 @@ impl ImageAge {
     }
 }
 
-/// For `/readyz`.
+/// The description of the image in the response of `/readyz`.
 impl fmt::Display for ImageAge {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.end.checked_sub(1) {
@@ -174,7 +177,8 @@ impl QuorumClient {
         .ok()
     }
 
-    /// Asks the leader once for the last committed entry. `None` if there is no leader or the request fails.
+    /// Requests the index of the last committed entry from the leader, without retries. Returns `None` if there is no
+    /// leader or the request fails.
     pub(crate) async fn last_committed(&self) -> Option<LogIndex> {
         let state = self.raft.metrics();
         let quorum =
@@ -188,8 +192,9 @@ impl QuorumClient {
         quorum.high_watermark.checked_sub(1).map(LogIndex::new)
     }
 
-    /// Returns once a majority has confirmed this node as the leader, or it no longer counts as one. A
-    /// leader that is cut off counts for [`LEADER_CONTACT_TIMEOUT`], which is time enough to replace and fence it.
+    /// Returns once a majority has confirmed this node as the leader, or the node no longer considers itself the
+    /// leader. An isolated leader keeps considering itself the leader for [`LEADER_CONTACT_TIMEOUT`], which is long
+    /// enough for the other nodes to replace and fence it.
     pub(crate) async fn confirm_own_leadership(&self) {
         while self.is_led_here() && self.raft.read_barrier().await.is_err() {
             tokio::time::sleep(RETRY).await;
@@ -201,7 +206,7 @@ impl QuorumClient {
         is_led_here(&self.raft.metrics())
     }
 
-    /// The image of the last entry that the metadata log has applied here.
+    /// The metadata image as of the last entry that this node has applied.
     pub(crate) fn committed_image(&self) -> Arc<MetadataImage> {
         Arc::clone(&self.raft.image().borrow())
     }
@@ -215,7 +220,7 @@ impl QuorumClient {
             .collect_btree()
     }
 
-    /// Returns once a committed membership has this node as a voter, or no longer has it as one.
+    /// Returns once the committed membership includes `node` as a voter (if `votes` is true) or excludes it (if false).
     pub(crate) async fn wait_for_vote(&self, node: NodeId, votes: bool) {
         let is_done = |state: &QuorumState| {
             let mut members = state.members.iter();
@@ -234,7 +239,7 @@ impl QuorumClient {
         }
     }
 
-    /// How current an image of this node is.
+    /// Returns how far `image` lags behind the leader, and the time since the last contact.
     pub(crate) fn age_of(&self, image: &MetadataImage) -> ImageAge {
         let state = self.raft.metrics();
         let end = end_of(image.applied());
@@ -255,7 +260,8 @@ pub(crate) fn answer(raft: &RaftNode, peers: &Peers) -> Result<Bytes, String> {
         .ok_or_else(|| "this node is not the leader of the metadata quorum".to_owned())
 }
 
-/// A new leader's high watermark can be below its predecessor's, which would make a stale image look current.
+/// Whether this node leads and has committed an entry in its term. Until then, a new leader's high watermark can be
+/// below its predecessor's, which would make a stale image look current.
 fn knows_what_is_committed(state: &QuorumState) -> bool {
     is_led_here(state) && state.has_committed_in_term
 }
@@ -293,13 +299,13 @@ fn local_quorum(state: &QuorumState, peers: &Peers) -> Option<Quorum> {
     })
 }
 
-/// The address of a member's internal listener: the registered one, or else the one with which it joined.
+/// The address of a member's internal listener: its registered address, or else the address with which it joined.
 pub(crate) fn address_of(member: &MemberProgress, peers: &Peers) -> String {
     let reported = peers.address_of(&member.member);
     reported.unwrap_or_else(|| member.address.0.clone())
 }
 
-/// The exclusive end of a log whose last entry is this one.
+/// The exclusive end of a log whose last entry has the index `last`.
 pub(crate) fn end_of(last: Option<LogIndex>) -> u64 {
     last.map_or(0, |index| index.get() + 1)
 }

@@ -1,8 +1,8 @@
 //! One metadata read barrier, shared by all requests that need one at the same time.
 //!
-//! A request that arrives during a barrier may depend on a newer entry than that barrier covers. It waits for the next
-//! one, together with all other requests that have arrived by then. `Broker::wait_for_read_barrier` supplies the
-//! barrier itself.
+//! A request that arrives while a barrier is running may depend on a newer entry than that barrier covers. Such a
+//! request waits for the next barrier, together with all other requests that have arrived by then.
+//! `Broker::wait_for_read_barrier` supplies the barrier itself.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const TIME_MAX: Duration = Duration::from_millis(500);
 /// How long requests skip the barrier after a timeout.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The shared wait until this node has applied all committed metadata.
+/// Lets requests share one wait until this node has applied all committed metadata.
 pub(crate) struct ReadBarrier {
     clock: Clock,
     last: Mutex<Last>,
@@ -24,7 +24,8 @@ pub(crate) struct ReadBarrier {
 /// The result of the last barrier.
 #[derive(Clone, Copy, Debug, Default)]
 struct Last {
-    /// A request that arrived before this instant does not wait: the last barrier covers it, or timed out.
+    /// A request that arrived before this instant does not wait, because the last barrier either covers it or has just
+    /// timed out.
     done: Instant,
     caught_up: bool,
 }
@@ -37,8 +38,8 @@ impl ReadBarrier {
         }
     }
 
-    /// Waits for a barrier that began after this call, whether the caller's own or another's, and returns whether it
-    /// succeeded. The future must be polled continuously, because the caller that runs the barrier blocks the others.
+    /// Waits for a barrier that began after this call, whichever caller runs it, and returns whether it succeeded. The
+    /// future must be polled continuously, because the caller that runs the barrier blocks the other callers.
     pub(crate) async fn join(&self, wait_for_read_barrier: impl Future<Output = bool>) -> bool {
         let arrived = self.clock.now();
         let mut last = self.last.lock().await;

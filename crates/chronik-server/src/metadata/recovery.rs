@@ -1,11 +1,12 @@
-//! Recovery from a lost majority of the voters, on the survivor that the operator has chosen.
+//! Recovers the metadata quorum after a majority of the voters is lost. Runs on the surviving node that the operator
+//! has chosen.
 //!
 //! ```text
-//! survey all members ─(no majority)─► survey again ─(no majority, no leader, no longer log)─► plan
+//! survey all members ─(no majority)─► survey again ─(no majority, no leader, this log is longest)─► plan
 //!   ─► reserve the survivors ─► force the new quorum
 //! ```
-//! The survivors that were voters, and this node, become the voters. The reservation keeps two
-//! survivors from recovering at the same time.
+//! The new voters are this node and the surviving voters. The reservation keeps two
+//! survivors from running a recovery at the same time.
 //! Absent: the metadata changes (`chronik-controller`), and keeping the old voters out (`lost_voters`).
 
 mod survey;
@@ -28,33 +29,33 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 
 /// How long a member may take to respond; longer than a connection attempt.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
-/// A leader that was heard within this time counts as alive. Also the pause between two surveys.
+/// A leader with contact within this time counts as alive. This is also the pause between the two surveys.
 const LEADER_SILENCE: Duration = Duration::from_secs(1);
 /// How long a survivor stays reserved for one node's recovery.
 const RESERVED_FOR: Duration = Duration::from_secs(15);
 
-/// A survivor's recovery of the metadata quorum.
+/// Runs a recovery of the metadata quorum on this node, or takes part in another node's recovery.
 pub(crate) struct Recovery {
     clock: Clock,
     raft: RaftNode,
     peers: Arc<Peers>,
-    /// The node whose recovery this one takes part in, and until when.
+    /// The node for whose recovery this node is reserved, and when the reservation expires.
     reserved: Mutex<Option<(NodeId, Instant)>>,
     /// Held while this node surveys or recovers.
     running: tokio::sync::Mutex<()>,
 }
 
-/// What a recovery does, or would do.
+/// The result of a recovery, or the planned result of a dry run.
 pub(crate) struct Outcome {
-    /// The quorum before, as this node saw it.
+    /// The quorum before the recovery, as this node saw it.
     pub(crate) before: QuorumState,
     pub(crate) voters: BTreeSet<Member>,
     pub(crate) lost_voters: BTreeSet<Member>,
-    /// Members without a vote that did not respond.
+    /// The observers (non-voting members) that did not respond.
     pub(crate) silent_observers: BTreeSet<Member>,
     /// The index of the recovery in the metadata log; `None` after a dry run.
     pub(crate) recorded_at: Option<LogIndex>,
-    /// Without its records.
+    /// The recovery plan, with its metadata records taken out.
     pub(crate) plan: RecoveryPlan,
 }
 
@@ -76,7 +77,8 @@ impl Recovery {
         if self.raft.image_of_whole_log().cluster_id().is_none() {
             return Err(Refusal::NoMetadata);
         }
-        // One failed connection must not cost a live voter its data, and a dead leader takes time to miss.
+        // The survey runs twice, so that one failed connection does not cost a live voter its data, and because it
+        // takes time to notice a dead leader.
         let again = self.clock.now() + LEADER_SILENCE;
         self.survey().await?;
         self.clock.sleep_until(again).await;
@@ -133,13 +135,14 @@ impl Recovery {
         }
     }
 
-    /// The reports of this node and of the members that respond, unless they are a majority.
+    /// Collects the reports of this node and of all members that respond. Refuses the recovery if they form a majority.
     async fn survey(&self) -> Result<BTreeMap<Member, Report>, Refusal> {
         let mut reports = BTreeMap::new();
         for (member, response) in self.call_members(PeerApiKey::Survey, |_| true).await {
             match response {
                 Ok(body) => {
-                    // The node may run on another directory by now.
+                    // A report of a different member is ignored: the node may have been restarted with another
+                    // directory.
                     let report = Report::decode(&body).ok().filter(|r| r.member == member);
                     reports.extend(report.map(|report| (member, report)));
                 }
@@ -169,7 +172,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// Sends an empty request to the chosen other members, all at once.
+    /// Sends an empty request to every other member that `is_chosen` accepts, concurrently.
     async fn call_members(
         &self,
         key: PeerApiKey,
@@ -216,7 +219,7 @@ impl Recovery {
         self.report().encode()
     }
 
-    /// Promises to take part in no other recovery than that of `node` for a while.
+    /// Reserves this node for the recovery that `node` runs. Other recoveries are refused for [`RESERVED_FOR`].
     pub(crate) fn reserve_for(&self, node: NodeId) -> Result<Bytes, String> {
         let now = self.clock.now();
         let mut reserved = self.reserved.lock();

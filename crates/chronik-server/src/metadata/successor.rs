@@ -1,7 +1,7 @@
 //! Chooses the voter that takes over from this controller, whatever the reason for the handover.
 //!
-//! The successor responds to this node and reaches a majority, or it would lose the election. Among those, the
-//! healthiest is chosen. Absent: when to hand over, and the assessment (`health`).
+//! The successor must respond to this node and reach a majority, or it would lose the election. The healthiest such
+//! voter is chosen. Absent: when to hand over, and the health assessment (`health`).
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use tokio::sync::watch;
 
 use super::quorum::LEADER_CONTACT_TIMEOUT;
 
-/// What makes a node a worse controller, in ascending order.
+/// A problem that makes a node a worse controller, in ascending order of severity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Handicap {
     None,
-    /// It would fence a running node that it cannot reach.
+    /// The node cannot reach another running node, which it would fence as the controller.
     FailedLink,
     SlowDisk,
     Aside,
     FailedDisk,
 }
 
-/// Cheap to clone.
+/// Chooses a successor for this controller. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Successors {
     raft: RaftNode,
@@ -51,10 +51,12 @@ impl Successors {
         )
     }
 
-    /// The best voter that is healthier than this controller. One in maintenance would hand the role back.
+    /// The best voter that is healthier than this controller. Voters in maintenance are skipped, because they would
+    /// hand the role back.
     ///
-    /// `None` while the others are no majority, because the successor would wait for this node just the same. That does
-    /// not hold if others run that only this node does not reach.
+    /// Returns `None` while the other responding voters do not form a majority, because the successor's commits would
+    /// still wait for this node. The exception is a failed link of this node: more voters may then be running than it
+    /// can reach.
     pub(crate) fn healthier(&self) -> Option<Member> {
         let mut voters = self.raft.metrics().members;
         voters.retain(|member| member.voter);
@@ -100,7 +102,8 @@ fn handicap(assessment: &Assessment, node: NodeId) -> Handicap {
     }
 }
 
-/// `previous` is the last controller, which may have handed over for a reason that the assessment does not show yet.
+/// Chooses the best eligible voter. `previous`, the last controller, ranks lower, because it may have handed over for a
+/// reason that the assessment does not show yet.
 fn choose(
     quorum: &QuorumState,
     image: &MetadataImage,

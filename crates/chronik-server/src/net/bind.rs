@@ -1,4 +1,4 @@
-//! Listening sockets: binding, with an error that names the cause.
+//! Binds listening sockets. A failure is reported with its cause.
 
 use std::fmt;
 use std::io;
@@ -9,12 +9,12 @@ use chronik_io::net::TcpListener;
 use chronik_settings::Endpoint;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// An address that could not be listened on.
+/// A failure to listen on an address.
 #[derive(Debug)]
 pub struct BindError {
     endpoint: Endpoint,
     error: io::Error,
-    /// Whether the holder of the address speaks Kafka's protocol.
+    /// Whether the process that already uses the address speaks the Kafka protocol.
     held_by_kafka: bool,
 }
 
@@ -56,7 +56,7 @@ pub(crate) async fn bind(endpoint: &Endpoint) -> Result<(TcpListener, SocketAddr
     }
 }
 
-/// The same for the health pages, which are never simulated.
+/// Binds the HTTP listener. Unlike [`bind`], it uses a real socket even in a simulation.
 pub(crate) async fn bind_http(
     endpoint: &Endpoint,
 ) -> Result<(chronik_io::net::real::TcpListener, SocketAddr), BindError> {
@@ -70,10 +70,11 @@ pub(crate) async fn bind_http(
         })
 }
 
-/// Asks whoever holds the address for its api versions (v0) and looks for the correlation id.
+/// Sends ApiVersions v0 to the process that uses the address, and checks that the response has the same correlation id.
 async fn speaks_kafka(endpoint: &Endpoint) -> bool {
     const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0x43, 0x68, 0x72, 0x6f, 0xff, 0xff];
-    // Nobody connects to a wildcard, and its holder may have either family.
+    // A wildcard address cannot be connected to. `localhost` is used instead, because the other process may listen on
+    // IPv4 or IPv6.
     let address = match endpoint.is_wildcard() {
         true => format!("localhost:{}", endpoint.port),
         false => endpoint.address(),

@@ -1,9 +1,9 @@
 //! Reads frames: a size, then that many bytes, which are charged to the memory budget as they arrive.
 //!
-//! Keeps I14: a claimed size alone reserves nothing. The buffer grows in steps, each at most
-//! [`GROWTH`] times what has arrived, or twice the connection's previous frame. A frame without progress ends the
-//! connection, and so does a slow one while other clients wait for memory or for a connection.
-//! Cancel-safe: dropping [`FrameReader::next`] loses no byte.
+//! Keeps I14: a declared size alone reserves no memory. The buffer grows in steps, each to at most [`GROWTH`] times the
+//! bytes received so far, or twice the size of the connection's previous frame. The connection is closed if a frame
+//! stalls, or if it arrives slowly while other clients wait for memory or for a connection slot. Cancel-safe: dropping
+//! [`FrameReader::next`] loses no byte.
 
 use std::fmt;
 use std::io;
@@ -23,27 +23,27 @@ use crate::resources::request_budget::{
 
 /// The longest pause within a frame.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
-/// The bytes of size, API key and version, which are read before any memory is reserved.
+/// The length of the size, API key and version fields, which are read before any memory is reserved.
 const HEAD: usize = 8;
-/// A request header without a client id.
+/// The size of a request header without a client id.
 const SMALLEST_FRAME: usize = 8;
-/// The factor by which a frame's buffer grows. Large, so that little is copied.
+/// The factor by which a frame's buffer grows. It is large so that few bytes are copied.
 const GROWTH: usize = 16;
 
 /// One request, not yet decoded.
 #[derive(Debug)]
 pub(crate) struct Frame {
-    /// Everything after the size.
+    /// The bytes after the size field.
     pub(crate) bytes: Bytes,
     pub(crate) api_key: i16,
-    /// How many bytes of arrays decoding it may allocate.
+    /// The most bytes that decoding this request may allocate for arrays.
     pub(crate) memory_max: usize,
     /// Held until the request's bytes are freed.
     pub(crate) reservation: RequestReservation,
 }
 
 impl Frame {
-    /// Charges a request that did not come through a client's socket.
+    /// Builds the frame of a request that did not come through a client's socket, and charges it to the budget.
     pub(crate) async fn charged(
         bytes: Bytes,
         budget: &RequestBudget,
@@ -67,7 +67,7 @@ impl Frame {
     }
 }
 
-/// Whether a request consists of record batches, so that its memory is that of a Produce.
+/// Whether a request consists of record batches, and is therefore charged like a Produce request.
 const fn carries_batches(api_key: i16) -> bool {
     api_key == ApiKey::Produce as i16 || api_key == ApiKey::ImportBatches as i16
 }
@@ -83,13 +83,13 @@ pub(crate) enum ReadEnd {
     Tls,
     /// A size that is negative, or too small for a request header.
     InvalidSize(i32),
-    /// More bytes than `socket.request.max.bytes` or the memory budget allows.
+    /// The frame is larger than `socket.request.max.bytes` or the memory budget allows.
     TooLarge {
         size: usize,
         max: usize,
         api_key: i16,
     },
-    /// A frame stopped half way.
+    /// The client stopped sending in the middle of a frame.
     Stalled,
     /// A frame arrived too slowly while other clients waited.
     TooSlow,
@@ -118,15 +118,15 @@ impl fmt::Display for ReadEnd {
     }
 }
 
-/// The read half of a connection, between and within frames.
+/// Reads frames from the read half of a connection, and keeps the state of a partly read frame.
 #[derive(Debug)]
 pub(crate) struct FrameReader {
     socket: ReadBuffer,
     budget: RequestBudget,
-    /// Whether new clients wait for a connection.
+    /// On while new clients wait for a connection slot.
     connections: Pressure,
     frame_bytes_max: usize,
-    /// A lower limit until the client has logged in.
+    /// A stricter frame size limit that applies until the client has authenticated.
     login_bytes_max: usize,
     head: [u8; HEAD],
     head_filled: usize,
@@ -140,14 +140,15 @@ pub(crate) struct FrameReader {
 #[derive(Debug)]
 struct Body {
     bytes: BytesMut,
-    /// The size of the buffer's current step.
+    /// The buffer's capacity at its current growth step.
     capacity: usize,
     size: usize,
     reservation: RequestReservation,
 }
 
 impl Body {
-    /// Waits for the memory of the next step, and moves the bytes there. `arrived` counts those that wait in a buffer.
+    /// Reserves the memory for the next growth step, and moves the bytes to a larger buffer. `arrived` includes the
+    /// bytes that are still in the read buffer.
     async fn grow(&mut self, arrived: usize) {
         let wanted = next_capacity(self.size, arrived);
         self.reservation.grow_to(wanted).await;
@@ -161,7 +162,8 @@ impl Body {
     }
 }
 
-/// The frame's size, divided by [`GROWTH`] until it is at most that many times what has arrived.
+/// The capacity of the next growth step: the frame's size, divided by [`GROWTH`] repeatedly until it is at most
+/// [`GROWTH`] times the bytes received.
 fn next_capacity(size: usize, arrived: usize) -> usize {
     let mut capacity = size;
     while capacity > arrived * GROWTH {
@@ -226,7 +228,7 @@ impl FrameReader {
         self.login_bytes_max = max;
     }
 
-    /// The next frame of a raw SASL exchange, which may be shorter than any request. Not cancel-safe.
+    /// Reads the next frame of a raw SASL exchange, which may be shorter than any request. Not cancel-safe.
     pub(crate) async fn next_raw(
         &mut self,
     ) -> Result<(Bytes, Option<RequestReservation>), ReadEnd> {
@@ -280,7 +282,8 @@ impl FrameReader {
                 body.grow(arrived.max(self.last_size * 2 / GROWTH)).await;
                 self.pace = SenderPace::new(self.clock.now());
             }
-            // Disconnecting a client without a reservation would free no memory.
+            // Memory pressure applies only if the client holds a reservation, because disconnecting it would otherwise
+            // free no memory.
             let memory = (body.reservation.held() > 0).then(|| self.budget.sender_pressure());
             let left = body.capacity - body.bytes.len();
             let mut room = (&mut body.bytes).limit(left);
@@ -311,7 +314,7 @@ impl FrameReader {
             .ok_or(ReadEnd::InvalidSize(claimed))
     }
 
-    /// Checks the size. The first step of the buffer is part of the connection's own charge.
+    /// Checks the frame's size and allocates its first buffer, which is covered by the connection's own memory charge.
     fn begin_body(&self) -> Result<Body, ReadEnd> {
         let size = self.claimed_size()?;
         let api_key = self.api_key();
@@ -323,7 +326,7 @@ impl FrameReader {
             }
             return Err(ReadEnd::TooLarge { size, max, api_key });
         }
-        // That step is skipped if its bytes have arrived already.
+        // The first, small buffer is skipped if more bytes than it holds have already arrived.
         let capacity = match size.min(self.socket.len()) > SMALL_REQUEST_BYTES {
             true => HEAD - 4,
             false => size.min(SMALL_REQUEST_BYTES),
@@ -344,7 +347,8 @@ impl FrameReader {
     }
 }
 
-/// Reads at least one byte within a frame, unless the client stalls, or is overdue under pressure.
+/// Reads at least one byte within a frame. Fails if the client stalls, or if it misses its deadline while other clients
+/// wait for memory or a connection slot.
 async fn read_with_timeout(
     read: impl Future<Output = io::Result<usize>>,
     clock: &Clock,
@@ -354,7 +358,7 @@ async fn read_with_timeout(
 ) -> Result<usize, ReadEnd> {
     let given_up = async {
         clock.sleep_until(pace.deadline()).await;
-        // Boxed, so that the task of every connection does not carry these waits.
+        // The future is boxed so that it does not enlarge the task of every connection.
         let pressed = Box::pin(async {
             tokio::select! {
                 biased;

@@ -1,7 +1,7 @@
-//! The bytes that were read from a client's socket ahead of its current frame.
+//! Buffers the bytes that were read from a client's socket ahead of its current frame.
 //!
-//! A producer's pipelined requests are read with one system call, into a large buffer. Keeps I14: that buffer
-//! is charged, is taken only from spare memory, and is held only while it has bytes.
+//! A producer's pipelined requests are read with one system call, into a large buffer. Keeps I14: that buffer is
+//! charged to the budget, is taken only from spare memory, and is held only while it is not empty.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -16,14 +16,17 @@ use tokio::io::AsyncReadExt;
 use crate::resources::memory_budget::{Budget, Reservation};
 use crate::resources::request_budget::SMALL_REQUEST_BYTES;
 
-/// Part of the connection's own charge. Room for a produce of one record of 1 KiB.
+/// The size of the small buffer, which the connection's own memory charge covers. It fits a Produce request with one
+/// record of 1 KiB.
 const SMALL_BYTES: usize = SMALL_REQUEST_BYTES;
 const LARGE_BYTES: usize = 128 << 10;
-/// Copying a larger frame costs as much as the system calls that it saves.
+/// The largest frame that is read through the buffer. Copying a larger one costs as much as the system calls that it
+/// saves.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
 thread_local! {
-    /// Allocating a large buffer for each read costs more than the system calls that it saves.
+    /// A large buffer kept for reuse, because allocating one for each read costs more than the system calls that it
+    /// saves.
     static UNUSED: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
@@ -32,11 +35,11 @@ pub(super) struct ReadBuffer {
     socket: ReadHalf,
     spare: Budget,
     bytes: Vec<u8>,
-    /// Of the next byte to hand out.
+    /// The index in `bytes` of the next unread byte.
     position: usize,
-    /// While `bytes` is a large buffer: the small one, and the charge.
+    /// While `bytes` is a large buffer, this holds the small buffer and the large buffer's reservation.
     large: Option<(Vec<u8>, Reservation)>,
-    /// Whether more frames are expected that are small enough to be worth a copy.
+    /// Whether more frames are expected that are small enough to be worth reading through the buffer.
     is_pipelined: bool,
 }
 
@@ -52,7 +55,7 @@ impl ReadBuffer {
         }
     }
 
-    /// A frame of this size is complete.
+    /// Records a completed frame, to predict whether more small Produce requests follow.
     pub(super) const fn on_frame(&mut self, size: usize, is_produce: bool) {
         self.is_pipelined = is_produce && size <= COPIED_BYTES_MAX;
     }
@@ -61,7 +64,7 @@ impl ReadBuffer {
         self.bytes.len() - self.position
     }
 
-    /// Moves at least one byte to `to`, which has room for it, unless the input has ended. Cancel-safe.
+    /// Moves at least one byte to `to`, unless the input has ended. `to` must not be full. Cancel-safe.
     pub(super) async fn read(&mut self, to: &mut impl BufMut) -> io::Result<usize> {
         if self.len() == 0 {
             let direct = if self.is_pipelined {
@@ -82,7 +85,8 @@ impl ReadBuffer {
     }
 
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        // Fetch and share sessions need the rest of the spare half.
+        // Large buffers may fill only an eighth of the pool, because fetch sessions and share sessions need the rest of
+        // its spare half.
         if self.is_pipelined
             && self.spare.used() + LARGE_BYTES <= self.spare.total() / 8
             && let Some(charge) = self.spare.try_reserve_spare(LARGE_BYTES)

@@ -16,12 +16,12 @@ use chronik_protocol::Rope;
 use chronik_tls::{TlsWriter, WriteHalf};
 use tokio::io::AsyncWriteExt;
 
-/// The most bytes of one `sendfile`. All of its pages are first checked to be in the page cache.
+/// The most bytes sent by one `sendfile` call. Before the call, all of their pages are checked to be in the page cache.
 const SEND_BYTES_MAX: usize = 1 << 20;
 /// The size of one read of records that are not in the page cache.
 pub(crate) const REGION_READ_BYTES: usize = 32 << 10;
 
-/// A frame, consumed while it is sent.
+/// A response frame, which is consumed as it is sent.
 #[derive(Debug)]
 pub(crate) struct Reply {
     /// The bytes before the first region.
@@ -49,8 +49,8 @@ impl Reply {
         self.rope.is_empty() && self.regions.is_empty()
     }
 
-    /// Sends as much as the socket takes at once, as soon as it takes any. With TLS that is at most
-    /// `chunk_bytes`, and an empty reply flushes the socket. Cancel-safe.
+    /// Waits until the socket is writable, and sends as much as it accepts. With TLS, at most `chunk_bytes` are sent,
+    /// and an empty reply flushes the socket. Cancel-safe.
     pub(super) async fn send(
         &mut self,
         socket: &mut WriteHalf,
@@ -80,7 +80,8 @@ impl Reply {
         }
     }
 
-    /// Moves the next bytes into `chunk`, as far as that needs no wait for the disk. Returns how many.
+    /// Moves the next bytes into `chunk`, and stops at the first that would need a disk read. Returns the number of
+    /// bytes moved.
     fn fill(&mut self, chunk: &mut [u8]) -> usize {
         let mut filled = 0;
         while filled < chunk.len() {
@@ -95,7 +96,8 @@ impl Reply {
                 break;
             };
             let ((file, position), count) = (region.place(), space.len().min(region.len()));
-            // Even a read that does not wait would begin to fetch missing pages.
+            // The page cache is checked first, because even a non-blocking read would start loading missing pages from
+            // the disk.
             if region.has_left_page_cache() || !file.is_resident(position, count) {
                 break;
             }
@@ -125,15 +127,16 @@ impl Reply {
             return Ok(Sent::MustRead);
         };
         if !region.is_valid() {
-            // The log was truncated during the send. The read then fails and closes the connection. That is too late
-            // only if these were the frame's last bytes, as they can be below Fetch v12.
+            // The log was truncated during the send. The read that follows fails and closes the connection, so the
+            // client gets no complete frame. The exception is if these were the frame's last bytes, which is possible
+            // before Fetch v12.
             return Ok(Sent::MustRead);
         }
         self.advance_region(sent);
         Ok(Sent::Some)
     }
 
-    /// The whole frame in memory, for a receiver that is not a socket.
+    /// Reads the whole frame into memory, for a receiver that is not a socket.
     pub(crate) async fn into_bytes(mut self) -> io::Result<Bytes> {
         if self.regions.is_empty() {
             return Ok(self.rope.into_bytes());
@@ -148,7 +151,7 @@ impl Reply {
         .await
     }
 
-    /// Brings the next records into memory. After an error the frame cannot be completed.
+    /// Reads the next records into memory. After an error the frame cannot be completed.
     pub(super) async fn read(&mut self) -> io::Result<()> {
         if let Some((front, _)) = self.regions.front_mut() {
             let mut region = front.clone();

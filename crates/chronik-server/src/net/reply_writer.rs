@@ -1,10 +1,10 @@
 //! Writes responses to a socket, and disconnects a client that does not read them.
 //!
-//! Keeps I14: a response that does not fit into the socket is charged to a memory pool. A Fetch response keeps its
-//! reservation. Any other is charged to the connections' pool; if that is full, the connection is closed, because
-//! waiting would hold the response uncharged. A client may pause for `connections.max.idle.ms`, as in Kafka. It is
-//! disconnected sooner only if it reads less than [`PROGRESS_BYTES_MIN`] in a [`STEP`] and holds memory that others
-//! need. Absent: the order of responses.
+//! Keeps I14: a response that does not fit into the socket buffer is charged to a memory pool. A Fetch response keeps
+//! its reservation. Any other response is charged to the connections' pool; if that pool is full, the connection is
+//! closed, because waiting would keep the response in memory without a charge. A client may stop reading for
+//! `connections.max.idle.ms`, as in Kafka. It is disconnected sooner only if it reads less than [`PROGRESS_BYTES_MIN`]
+//! in a [`STEP`] and holds memory that other clients need. Absent: the order of responses.
 
 use std::fmt;
 use std::io;
@@ -21,8 +21,8 @@ use crate::resources::memory_budget::{Budget, Pressure, Reservation};
 const STEP: Duration = Duration::from_secs(1);
 /// A client that reads fewer bytes in a step counts as paused.
 const PROGRESS_BYTES_MIN: usize = 8 << 10;
-/// A reservation up to this size moves to the connections' pool while the client reads. Busy consumers
-/// often wait for the responses' pool, and a paused one with a zero-copy response is not the cause.
+/// A reservation up to this size is moved to the connections' pool while the client reads. Busy consumers often wait
+/// for the responses' pool, and a paused consumer with a small zero-copy response should not be disconnected for that.
 const MOVED_BYTES_MAX: usize = 256 << 10;
 
 /// Why a reply was not written.
@@ -36,7 +36,7 @@ pub(crate) enum WriteEnd {
     Stalled(Duration),
     /// The client read only this many bytes in a [`STEP`] while others waited for memory.
     TooSlow(usize),
-    /// This many bytes did not fit into the socket, nor into the memory budget.
+    /// This many bytes fit neither into the socket buffer nor into the memory budget.
     NoRoom(usize),
 }
 
@@ -65,7 +65,7 @@ impl fmt::Display for WriteEnd {
 
 /// The pools in which a connection holds memory while its client does not read.
 pub(crate) struct Pools {
-    /// Charged for responses that have no reservation.
+    /// The pool that is charged for responses without a reservation.
     pub(crate) unread: Budget,
     pub(crate) replies: Pressure,
     pub(crate) requests: Pressure,
@@ -75,9 +75,9 @@ pub(crate) struct Pools {
 /// The write half of a connection.
 pub(crate) struct ReplyWriter {
     socket: WriteHalf,
-    /// With TLS: how much of the current response is encrypted at once.
+    /// The number of bytes of the current response that are encrypted at once, if the connection uses TLS.
     chunk_bytes: usize,
-    /// The socket's present limit.
+    /// The limit on unsent bytes that is currently set on the socket.
     unsent_bytes_max: usize,
     pools: Pools,
     idle_max: Option<Duration>,
@@ -107,7 +107,7 @@ impl Pools {
     fn is_needed(&self, charge: &Charge, holds_requests: bool) -> bool {
         let is_charge_needed = match charge {
             Charge::Replies { .. } => self.replies.is_on(),
-            // Responses do not wait for this pool, so it is freed before it is full.
+            // Responses do not wait for this pool, so its memory counts as needed before the pool is full.
             Charge::Unread { .. } => self.unread.used() > self.unread.total() / 4 * 3,
         };
         is_charge_needed
@@ -157,8 +157,8 @@ impl ReplyWriter {
         reply.is_empty() && self.socket.unsent_bytes() == 0
     }
 
-    /// A TLS writer keeps the rest of a chunk that its socket does not take. Large chunks save system
-    /// calls but need spare memory; without it, records are sent one by one.
+    /// Reserves memory for a large TLS chunk, because the TLS writer buffers the part of a chunk that the socket does
+    /// not accept. Large chunks save system calls. Without spare memory, TLS records are sent one by one.
     fn reserve_chunk(&mut self, size: usize) -> Option<Reservation> {
         let is_large = matches!(self.socket, WriteHalf::Tls(_)) && size > RECORD_BYTES;
         let reserved = is_large
@@ -181,7 +181,8 @@ impl ReplyWriter {
         let _chunk = self.reserve_chunk(size);
         let mut unsent_bytes_max = self.pools.connection_slots.unsent_bytes_max();
         if held.is_none() && self.pools.unread.used() + size > self.pools.unread.total() / 2 {
-            // In a burst of large Metadata responses, the socket holds one rather than the client losing its connection.
+            // In a burst of large Metadata responses, the socket buffer may hold a whole response, so that the client
+            // is not disconnected for lack of memory.
             unsent_bytes_max = unsent_bytes_max.max(2 * size);
         }
         self.limit_unsent(unsent_bytes_max);
@@ -200,7 +201,7 @@ impl ReplyWriter {
         }
     }
 
-    /// Writes what the socket takes without waiting.
+    /// Writes as much as the socket accepts without waiting.
     async fn write_at_once(&mut self, reply: &mut Reply) -> Result<(), WriteEnd> {
         while !self.is_sent(reply) {
             tokio::select! {
@@ -238,7 +239,7 @@ impl ReplyWriter {
                     }
                 }
                 _ = steps.tick() => {
-                    // Encryption adds a few bytes to what is left.
+                    // The subtraction saturates because encryption can add a few bytes to the unsent total.
                     let taken = left.saturating_sub(self.left(&reply));
                     left = self.left(&reply);
                     stalled = if taken == 0 { stalled + STEP } else { Duration::ZERO };

@@ -1,16 +1,17 @@
 //! Decides when the sender of an incomplete request counts as slow.
 //!
-//! A request has a deadline, and each byte that arrives moves it on. The deadline of a stalled
-//! sender passes after [`GRACE`], that of a slow one later, and that of a fast one never, so the
-//! slowest senders are overdue first. An overdue sender is disconnected only while others wait.
+//! A request has a deadline, which each received byte extends. A stalled sender misses its deadline after [`GRACE`], a
+//! slow sender later, and a fast sender never, so the slowest senders become overdue first. An overdue sender is
+//! disconnected only while other clients wait.
 
 use std::time::Duration;
 
 use chronik_types::Instant;
 
-/// The longest pause that a sender can save up for. Longer than one TCP retransmission.
+/// The furthest that the deadline can be in the future, and so the longest allowed pause. It is longer than one TCP
+/// retransmission.
 const GRACE: Duration = Duration::from_millis(300);
-/// A sender keeps up if it fills the memory that it holds in this time: the clients' request timeout.
+/// A sender is fast enough if it fills its reserved memory within this time, which is the clients' request timeout.
 const FILL_TIME: Duration = Duration::from_secs(30);
 
 /// The pace of one request.
@@ -20,21 +21,21 @@ pub(super) struct SenderPace {
 }
 
 impl SenderPace {
-    /// For a request that has just begun, or has just been given memory.
+    /// Starts the deadline of a request that has just begun, or has just been granted more memory.
     pub(super) fn new(now: Instant) -> Self {
         Self {
             deadline: now + GRACE,
         }
     }
 
-    /// `bytes` have arrived in a buffer of `capacity` bytes.
+    /// Extends the deadline after `bytes` have arrived in a buffer of `capacity` bytes.
     pub(super) fn received(&mut self, now: Instant, bytes: usize, capacity: usize) {
         let nanos = FILL_TIME.as_nanos() * bytes as u128 / capacity.max(1) as u128;
         let earned = u64::try_from(nanos).map_or(GRACE, Duration::from_nanos);
         self.deadline = (self.deadline.max(now) + earned.min(GRACE)).min(now + GRACE);
     }
 
-    /// When the sender is overdue unless more arrives.
+    /// The time at which the sender becomes overdue unless more bytes arrive.
     pub(super) const fn deadline(self) -> Instant {
         self.deadline
     }
@@ -44,7 +45,7 @@ impl SenderPace {
 mod tests {
     use super::*;
 
-    /// When a sender that sends so many bytes of a 3 MB request every 100 ms is overdue.
+    /// The milliseconds until a sender is overdue if it sends `bytes` of a 3 MB request every 100 ms.
     fn overdue_after_ms(bytes: usize) -> Option<u64> {
         let start = Instant::default();
         let mut pace = SenderPace::new(start);

@@ -122,7 +122,7 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
         "tables",
         async move { node.tables.run(Arc::new(source)).await },
     );
-    // A principal of its own would be denied by older nodes during an upgrade.
+    // Diagnostics reuse this principal, because older nodes would deny a new principal during a rolling upgrade.
     let access = Arc::new(InternalClient::new(services, Principal::startup_files()));
     tasks.spawn("diagnostics", Arc::clone(&services.diagnostics).run(access));
     tasks.spawn("memory", memory::run(Arc::clone(broker)));

@@ -1,4 +1,4 @@
-//! How a node's memory for clients is shared out.
+//! Divides a node's memory budget for clients into pools.
 
 use chronik_io::Env;
 use chronik_io::task::TimeShare;
@@ -9,22 +9,24 @@ use crate::resources::connection_slots::ConnectionSlots;
 use crate::resources::memory_budget::Budget;
 use crate::resources::request_budget::RequestBudget;
 
-/// What may be held for clients, by what for.
+/// The memory limits for client requests and client state, by purpose.
 pub(super) struct Budgets {
     pub(super) clients: ClientBudgets,
-    /// As much again as all of these: what groups have committed stays.
+    /// The limit for group state, equal to the whole client budget, because committed offsets stay in memory.
     pub(super) groups: usize,
-    /// Half as much as the groups: transactional ids stay until they expire.
+    /// The limit for transactional ids, which stay in memory until they expire. It is half of the group limit.
     pub(super) transactions: usize,
-    /// A quarter as much as the groups: the latest metrics that clients have pushed.
+    /// The limit for the latest metrics that clients have pushed. It is a quarter of the group limit.
     pub(super) client_metrics: usize,
-    /// As much as the groups: the schema registry's state.
+    /// The limit for the schema registry's state, equal to the group limit.
     pub(super) schemas: usize,
-    /// An eighth as much: for validation, each of the cache, the codecs and the waiting requests.
+    /// The limit for each of schema validation's cache, codecs and waiting requests. It is an eighth of the group
+    /// limit.
     pub(super) validation: usize,
 }
 
-/// Of sixteen parts requests have six, codecs two, replies five, fetch sessions and unread responses three.
+/// Divides the budget into sixteenths: six for requests, two for codecs, five for responses, and three for fetch
+/// sessions and unread responses.
 pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
     let total = config.memory_budget();
     let part = total / 16;
@@ -53,12 +55,12 @@ pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
     }
 }
 
-/// For the producer state of all logs: as much as for transactional ids.
+/// The limit for the producer state of all logs, equal to the limit for transactional ids.
 pub(super) fn producer_bytes(config: &NodeConfig) -> usize {
     config.memory_budget() / 2
 }
 
-/// The share of the codecs, which the logs manage.
+/// The part of the budget for compression codecs, which the logs manage.
 pub(super) fn codec_bytes(config: &NodeConfig) -> usize {
     config.memory_budget() / 16 * 2
 }

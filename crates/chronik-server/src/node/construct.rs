@@ -1,4 +1,4 @@
-//! The stages of a start, each built from the earlier ones: setup, storage, cluster, broker.
+//! The stages of a node's startup, each built from the earlier ones: setup, storage, cluster, broker.
 
 use crate::diagnostics::{Diagnostics, EventLog, Receivers};
 use std::net::SocketAddr;
@@ -161,7 +161,7 @@ pub(super) async fn node(
     })
 }
 
-/// What follows from the settings alone.
+/// The parts of a node that depend only on its settings.
 struct Setup {
     env: Env,
     config: Arc<NodeConfig>,
@@ -186,7 +186,8 @@ impl Setup {
             health.set_files_status(FilesStatus::Pending);
         }
         let oidc = config.oidc();
-        // A node with data serves without single sign-on, whose logins fail until the files are repaired.
+        // Only a new node refuses to start with invalid single sign-on files. A node that has data starts anyway, and
+        // its single sign-on logins fail until the files are repaired.
         if let Some(oidc) = oidc
             .as_ref()
             .filter(|_| !DataDir::is_in_cluster(&env, &config.data_dir))
@@ -261,11 +262,12 @@ impl Storage {
         let Setup { env, config, .. } = setup;
         let voters = voters(config);
         let is_listed = voters.iter().any(|v| v.node_id == config.node_id);
-        // Checked before the directory is created and bound to this node id.
+        // This is checked before the directory is created and bound to this node id.
         if !is_listed && config.join.is_empty() && !DataDir::is_in_cluster(env, &config.data_dir) {
             return Err(StartError::NotListed(config.node_id, voters));
         }
-        // An address in use is reported before recovery removes the clean-shutdown marker.
+        // Test the addresses now, so that an address in use is reported before recovery removes the clean-shutdown
+        // marker.
         for endpoint in &config.listeners {
             drop(bind(endpoint).await.map_err(StartError::Bind)?);
         }
@@ -338,7 +340,7 @@ impl Cluster {
         formation::warn_of_what_is_over(config, &raft.metrics());
 
         let (kafka_listeners, kafka) = listeners::for_clients(config).await?;
-        // The list only forms a cluster; from then on its members count.
+        // The configured voters are used only to form a cluster. Afterwards the members in the metadata log count.
         let has_others = !is_alone(config) || raft.metrics().members.len() > 1;
         let (internal_listener, internal) = listeners::for_nodes(config, has_others).await?.unzip();
         let sessions = Arc::new(BrokerSessions::new(match internal {
@@ -388,7 +390,7 @@ impl Cluster {
         })
     }
 
-    /// What the internal listener serves to other nodes.
+    /// The state that the internal listener needs to serve other nodes.
     fn peer_context(&self, broker: &Arc<Services>) -> PeerContext {
         PeerContext {
             member: self.member,
@@ -569,14 +571,14 @@ fn is_alone(config: &NodeConfig) -> bool {
         && matches!(&voters(config)[..], [only] if only.node_id == config.node_id)
 }
 
-/// The listed voters; a node without a list is one of its own.
+/// The configured voters. Without that setting, this node is the only voter.
 fn voters(config: &NodeConfig) -> Vec<Voter> {
     if !config.voters.is_empty() {
         return config.voters.clone();
     }
     vec![Voter {
         node_id: config.node_id,
-        // It matters once there are others.
+        // The address is needed only once the cluster has other nodes.
         address: String::new(),
     }]
 }

@@ -1,6 +1,7 @@
-//! The check of a configuration's files for TLS and single sign-on without a running node, for `chronik config check`.
+//! Checks a configuration's TLS and single sign-on files without a running node, for `chronik config check`.
 //!
-//! Absent: the trust stores of clients and of other nodes. This node's own stands in for the latter.
+//! Absent: the trust stores of clients and of other nodes. This node's trust store is used in place of the other
+//! nodes'.
 
 use crate::diagnostics::Receivers;
 use chronik_io::Clock;
@@ -11,7 +12,7 @@ use chronik_settings::{INTERNAL_LISTENER, NodeConfig};
 
 use super::listeners::advertised_internal;
 
-/// Loads all stores as a start would, and returns a warning for each certificate that is likely to be
+/// Loads all key stores and trust stores as at startup, and returns a warning for each certificate that is likely to be
 /// refused. Blocks on the file system.
 pub fn check_files(
     config: &NodeConfig,
@@ -34,7 +35,8 @@ pub fn check_files(
 
 fn check_certificate(config: &NodeConfig, listener: &TlsListener, now: u64) -> Result<(), String> {
     let stores = listener.context.stores();
-    // A wildcard stands for the host name, which may differ where the node runs.
+    // The host of a wildcard address is not checked, because it stands for the host name, which may differ on the
+    // machine that runs the node.
     if listener.name == INTERNAL_LISTENER {
         let endpoint = config.internal.as_ref();
         let endpoint = endpoint.map(|own| advertised_internal(config, own));

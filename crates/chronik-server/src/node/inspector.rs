@@ -1,6 +1,6 @@
-//! What may be seen of a running node from inside its process: for simulation, which compares nodes, and tests.
+//! A read-only view of a running node from inside its process, for tests and for the simulation, which compares nodes.
 //!
-//! It keeps nothing alive. Absent: any way to change something.
+//! The view does not keep the node alive. Absent: any way to change the node's state.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -27,32 +27,32 @@ impl Inspector {
         }
     }
 
-    /// The image that requests are answered from; `None` once the node is gone.
+    /// The image that requests are served from, or `None` once the node has been dropped.
     #[must_use]
     pub fn image(&self) -> Option<Arc<MetadataImage>> {
         Some(self.node.upgrade()?.image())
     }
 
-    /// The image of the last committed entry that this node knows. The node may be carrying it out,
-    /// so it can be ahead of [`Self::image`].
+    /// The image as of the last committed entry that this node knows. It can be ahead of [`Self::image`], because the
+    /// node may still be applying that entry to its replicas.
     #[must_use]
     pub fn committed_image(&self) -> Option<Arc<MetadataImage>> {
         Some(self.node.upgrade()?.quorum.committed_image())
     }
 
-    /// Whether this node believes to lead the metadata log.
+    /// Whether this node considers itself the leader of the metadata log.
     #[must_use]
     pub fn is_controller(&self) -> bool {
         self.leadership().is_local
     }
 
-    /// Who leads the metadata log as this node knows, or knew when it ended.
+    /// The leader of the metadata log according to this node. A stopped node reports the last leader that it knew.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         *self.leadership.borrow()
     }
 
-    /// The node and its directory.
+    /// The node id and the directory id.
     #[must_use]
     pub fn member(&self) -> Option<Member> {
         let node = self.node.upgrade()?;
@@ -62,7 +62,7 @@ impl Inspector {
         })
     }
 
-    /// Who votes on the metadata log, as far as this node knows.
+    /// The voters of the metadata quorum, according to this node.
     #[must_use]
     pub fn voters(&self) -> BTreeSet<Member> {
         let node = self.node.upgrade();

@@ -1,4 +1,4 @@
-//! Where a node listens, and what clients and other nodes are told of that.
+//! Binds a node's listeners, and determines the addresses that it advertises to clients and other nodes.
 
 use std::net::SocketAddr;
 
@@ -8,7 +8,7 @@ use chronik_settings::{Endpoint, NodeConfig};
 use super::StartError;
 use crate::net::bind::bind;
 
-/// The Kafka listeners and their addresses, in the order of the settings.
+/// Binds the Kafka listeners, and returns them with their addresses in the order of the settings.
 pub(super) async fn for_clients(
     config: &NodeConfig,
 ) -> Result<(Vec<TcpListener>, Vec<SocketAddr>), StartError> {
@@ -19,8 +19,8 @@ pub(super) async fn for_clients(
     Ok(bound.into_iter().unzip())
 }
 
-/// The internal listener, and what other nodes are told. A node of its own opens it only where it was
-/// asked to, for those that are to join it.
+/// Binds the internal listener, and returns it with its advertised address. A single node binds it only if it is
+/// configured explicitly, so that other nodes can join.
 pub(super) async fn for_nodes(
     config: &NodeConfig,
     has_others: bool,
@@ -32,7 +32,7 @@ pub(super) async fn for_nodes(
     if config.cluster_secret.is_empty() && !endpoint.is_loopback() {
         return Err(StartError::NoSecret(endpoint.clone()));
     }
-    // Only the metadata shows the other nodes, so the check of the settings has not warned.
+    // The other nodes appear only in the metadata, so validating the settings did not produce this warning.
     if config.cluster_secret.is_empty()
         && config.restricts_clients()
         && !config.has_internal_listener()
@@ -47,8 +47,8 @@ pub(super) async fn for_nodes(
     )))
 }
 
-/// What clients are told: the advertised address of the same name, or the one listened on. A
-/// wildcard is no address, so the host's name stands in for it.
+/// The addresses advertised to clients: for each listener, the advertised listener of the same name, or else its own
+/// address. A wildcard is replaced by the host name, because clients cannot connect to it.
 pub(super) fn advertised(config: &NodeConfig, bound: &[SocketAddr]) -> Vec<Endpoint> {
     let listeners = config.listeners.iter().zip(bound);
     listeners
@@ -87,8 +87,8 @@ pub(super) fn log_addresses(
     }
 }
 
-/// The configured address for other nodes: the advertised one, or the one in the list of voters, or
-/// the listener's own.
+/// The configured address at which other nodes reach this one: the advertised address, or else its entry in the list of
+/// voters, or else the listener's own address.
 pub(super) fn advertised_internal(config: &NodeConfig, listener: &Endpoint) -> Endpoint {
     let advertised = Endpoint::parse(config.text("chronik.internal.advertised.listener")).ok();
     let listed = config.voters.iter().find(|v| v.node_id == config.node_id);
@@ -96,7 +96,8 @@ pub(super) fn advertised_internal(config: &NodeConfig, listener: &Endpoint) -> E
     advertised.or(listed).unwrap_or_else(|| listener.clone())
 }
 
-/// The same with the bound port, and with the host name in place of a wildcard.
+/// The address of [`advertised_internal`], with the bound port in place of port 0 and the host name in place of a
+/// wildcard.
 fn internal_address(config: &NodeConfig, listener: &Endpoint, bound: SocketAddr) -> Endpoint {
     let mut endpoint = advertised_internal(config, listener);
     if endpoint.port == 0 {

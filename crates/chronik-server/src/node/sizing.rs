@@ -1,5 +1,5 @@
-//! Limits the journal, the segments and the metadata log to what a small volume or a small memory
-//! budget allows. From a volume of 64 GiB, 12 GiB of memory and a budget of 256 MiB on, the defaults are unchanged.
+//! Limits the journal, the segments and the metadata log to what a small volume or a small memory budget allows. The
+//! defaults are unchanged with at least a 64 GiB volume, 12 GiB of memory and a 256 MiB budget.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use chronik_settings::NodeConfig;
 
 const MIB: u64 = 1 << 20;
 
-/// What the node has, in bytes.
+/// The node's resources, in bytes.
 pub(super) struct Sizing {
     volume: u64,
     memory: u64,
@@ -37,23 +37,24 @@ impl Sizing {
         lower(&mut options.journal_first_file_bytes, file);
         lower(&mut options.checkpoint_bytes, file / 2);
         lower(&mut options.segment_bytes_max, whole_mib(self.volume / 64));
-        // Up to half of a burst is in dirty pages, and Linux slows writers down from a tenth of the memory on.
-        // Each file stays open.
+        // A burst is limited by memory, because up to half of it is in dirty pages and Linux throttles writers once
+        // those exceed a tenth of the memory. It is also limited by open files, because each journal file stays open.
         let files_bytes = options.journal_file_bytes * (options.open_files_max as u64 / 4).min(64);
         let burst_max = sixteenth.min(self.memory / 6).min(files_bytes);
-        // The room for a burst is without the last file, and the first is partly used.
+        // Two more files are needed, because a burst cannot use the last journal file and the first is partly used.
         let burst_min = options.burst_bytes_min() + 2 * options.journal_file_bytes;
         let burst_bytes = options.burst_bytes.map(|bytes| bytes.min(burst_max));
         options.burst_bytes = burst_bytes.filter(|bytes| *bytes >= burst_min);
         let buffered = whole_mib(self.memory_budget / 4);
         lower(&mut options.pending_bytes_max, buffered);
         lower(&mut options.recent_bytes, buffered);
-        // Each reads 4 MiB ahead, and holds a producer snapshot or a batch.
+        // Each recovery thread reads 4 MiB ahead, and holds a producer snapshot or a batch.
         let threads = usize::try_from(self.memory_budget / (8 * MIB)).unwrap_or(usize::MAX);
         options.recovery_threads = options.recovery_threads.min(threads.max(8));
     }
 
-    /// The entries since the last snapshot are both on the volume and in memory.
+    /// Limits the metadata log by both the volume and the memory budget, because the entries since the last snapshot
+    /// are kept on disk and in memory.
     pub(super) fn limit_metadata_log(&self, options: &mut RaftOptions) {
         lower(&mut options.segment_bytes, whole_mib(self.volume / 128));
         let log_bytes = (self.volume / 64).min(self.memory_budget / 8);

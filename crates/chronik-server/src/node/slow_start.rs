@@ -1,4 +1,4 @@
-//! Logs the stage and the progress of a start for as long as it takes unusually long.
+//! Periodically logs the stage and the progress of a startup that takes unusually long.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Why a node does not start, in words that say what to do.
+//! The errors that prevent a node from starting. Their messages tell the operator what to do.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -23,7 +23,8 @@ pub enum StartError {
     Log(OpenError),
     /// The metadata log cannot be used.
     Metadata(RaftStartError),
-    /// This data directory has partitions and no metadata log: with a new one they would be deleted.
+    /// The data directory has partitions but no metadata log. Starting with a new metadata log would delete the
+    /// partitions.
     NoMetadata(PathBuf),
     /// An address cannot be listened on.
     Bind(BindError),
@@ -31,11 +32,12 @@ pub enum StartError {
     Sasl(String),
     /// A URL for alerts is invalid.
     Alerts(String),
-    /// Other machines could reach the address for nodes, and pass for one.
+    /// The internal listener has no cluster secret but is reachable from other machines, which could impersonate a
+    /// node.
     NoSecret(Endpoint),
     /// A key store, a trust store or another TLS setting cannot be used.
     Tls(String),
-    /// An empty directory, and a list of voters that this node is not in.
+    /// The data directory is empty, and this node is not in the list of voters.
     NotListed(NodeId, Vec<Voter>),
 }
 
@@ -76,7 +78,7 @@ impl fmt::Display for StartError {
 impl std::error::Error for StartError {}
 
 impl StartError {
-    /// Whether this user may not use a file of the data directory, as after a start as root.
+    /// Whether the process lacks permission for a file of the data directory, for example after an earlier run as root.
     #[must_use]
     pub fn is_permission_denied(&self) -> bool {
         matches!(

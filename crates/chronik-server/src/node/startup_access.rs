@@ -1,4 +1,4 @@
-//! What the binary needs of the node to apply the files of `chronik.apply`.
+//! The access to the node that the binary needs to apply the files of `chronik.apply`.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::telemetry::health::FilesStatus;
 
 /// Access as a super user, without a listener or a login.
 pub struct StartupAccess {
-    /// Its requests pass the admission and the audit log like any others.
+    /// The internal client. Its requests go through admission and the audit log like any other request.
     pub client: Arc<dyn NodeAccess>,
     broker: Arc<Broker>,
     remote: Arc<Remote>,
@@ -31,7 +31,8 @@ impl StartupAccess {
         }
     }
 
-    /// Whether a user's stored credential has this password. `mechanism` is Kafka's number.
+    /// Whether a user's stored SCRAM credential matches this password. `mechanism` is Kafka's code for the SCRAM
+    /// mechanism.
     pub fn has_password(
         &self,
         user: &str,
@@ -54,7 +55,7 @@ impl StartupAccess {
         }))
     }
 
-    /// The metadata with every committed change; `None` if no controller confirms that.
+    /// An image with every committed change, or `None` if no controller confirms that the image is current.
     pub async fn current_image(&self) -> Option<Arc<MetadataImage>> {
         self.broker
             .confirm_metadata()
@@ -70,7 +71,7 @@ impl StartupAccess {
             .map_err(|error| error.to_string())
     }
 
-    /// Sets what `/readyz` says about the files.
+    /// Sets the status of the files that `/readyz` reports.
     pub fn report(&self, status: FilesStatus) {
         self.broker.health.set_files_status(status);
     }

@@ -1,4 +1,4 @@
-//! The first stages of a start: the data directory, and the recovery of its logs.
+//! The first stages of startup: opening the data directory and recovering its logs.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::resources::data_dir::{DataDir, DataDirError};
 use crate::resources::disk_space::{ReserveUse, reserve_of};
 use crate::tasks::lifecycle::PreviousRun;
 
-/// They mostly wait for the disk, so their number does not depend on the processors.
+/// Recovery threads mostly wait for the disk, so their number does not depend on the number of CPUs.
 const RECOVERY_THREADS: usize = 32;
 
-/// Locks the directory, or makes it.
+/// Locks the data directory, and creates it if it does not exist.
 pub(super) async fn open(
     env: &Env,
     config: &NodeConfig,
@@ -35,8 +35,8 @@ pub(super) async fn open(
     Ok(data_dir)
 }
 
-/// Moves the journal to where `chronik.journal.dir` says. It is always reached as `journal` in the data
-/// directory, and its own name has the directory id, so that nodes can share a device.
+/// Moves the journal to `chronik.journal.dir`. The journal stays reachable as `journal` in the data directory. The name
+/// of its real directory includes the directory id, so that several nodes can share a device.
 async fn place_journal(
     env: &Env,
     config: &NodeConfig,
@@ -62,7 +62,7 @@ async fn place_journal(
     Ok(())
 }
 
-/// The options of the logs on this volume.
+/// The log options, limited to what this volume allows.
 pub(super) fn sized_options(
     env: &Env,
     config: &NodeConfig,
@@ -71,9 +71,9 @@ pub(super) fn sized_options(
     let space = env.disk.space(&data_dir.path);
     let reserve = space.map_or(0, |space| reserve_of(config.disk_reserve_bytes, space));
     let mut options = LogManagerOptions {
-        // Compaction frees space, so it may go on where produce is refused already.
+        // Compaction frees space, so it may continue when the disk is already too full for Produce requests.
         cleaner_free_bytes_min: ReserveUse::Compaction.floor(reserve),
-        // The journal works with fewer files, so it leaves the reserve to writes that need it.
+        // The journal can work with fewer files, so it leaves the disk reserve to writes that need it.
         journal_free_bytes_min: match config.text("chronik.journal.dir").is_empty() {
             true => reserve,
             false => reserve / 2,
@@ -84,7 +84,7 @@ pub(super) fn sized_options(
     options
 }
 
-/// Opens all logs, as of the journal's end.
+/// Opens all logs and recovers them up to the end of the journal.
 pub(super) async fn recover(
     env: &Env,
     config: &NodeConfig,
@@ -107,7 +107,7 @@ pub(super) async fn recover(
     Ok((logs, report))
 }
 
-/// What the registration reports of the previous process.
+/// The state of the previous run that the broker reports when it registers.
 pub(super) fn previous_run(logs: &LogManager, report: &RecoveryReport) -> PreviousRun {
     let offline = report.offline.iter();
     let damaged = offline.map(|log| (log.0.topic_id, log.0.partition));
@@ -118,7 +118,7 @@ pub(super) fn previous_run(logs: &LogManager, report: &RecoveryReport) -> Previo
     )
 }
 
-/// Logs whose newest records were in memory alone, where the node did not stop cleanly.
+/// The partitions whose newest records may be lost because they were only in memory. Empty after a clean shutdown.
 fn unsynced(logs: &LogManager, report: &RecoveryReport) -> Vec<replication::TopicIdPartition> {
     if report.closed_with_broker_epoch.is_some() {
         return Vec::new();
@@ -131,7 +131,7 @@ fn unsynced(logs: &LogManager, report: &RecoveryReport) -> Vec<replication::Topi
 }
 
 fn log_options(config: &NodeConfig) -> LogManagerOptions {
-    // What the cluster says comes with its metadata.
+    // Cluster-wide settings are applied later, when the metadata has been loaded.
     let image = &MetadataImage::default();
     LogManagerOptions {
         journal_file_bytes: config.journal_file_bytes,
@@ -145,7 +145,7 @@ fn log_options(config: &NodeConfig) -> LogManagerOptions {
         producer_grace: config.producer_check_interval,
         recovery_threads: RECOVERY_THREADS,
         upkeep: BrokerSettings { image, config }.log_maintenance(),
-        // Half of what the process may open: connections need the rest.
+        // The logs get half of the process's open file limit, because connections need the rest.
         open_files_max: config
             .open_files_max
             .unwrap_or_else(chronik_io::open_files_max)
@@ -167,7 +167,7 @@ fn warn_of_weak_storage(env: &Env, data_dir: &DataDir) {
     }
 }
 
-/// The first line of a start that found its directory in order.
+/// Logs the first line of a startup, once the data directory has been opened.
 fn banner(config: &NodeConfig, data_dir: &DataDir) {
     let cluster_id = *data_dir.cluster_id().borrow();
     tracing::info!(

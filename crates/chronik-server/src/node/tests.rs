@@ -1,5 +1,5 @@
-//! A process that another one replaces before it serves, and one that is fenced while it runs.
-//! - `behind`: one that hears of a change after its clients.
+//! Tests of a process that is replaced before it serves, and of a node that is fenced while it runs.
+//! - `behind`: a node that learns of a metadata change later than its clients.
 
 mod behind;
 
@@ -15,10 +15,10 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::metadata::broker_sessions::BrokerSessions;
 
-/// For whatever a busy machine takes.
+/// Long enough for a heavily loaded machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A lone node, and with what it ends.
+/// Starts a single node, and returns it with a receiver for its exit code.
 async fn alone(dir: &std::path::Path) -> (Node, mpsc::UnboundedReceiver<ExitCode>) {
     let (end, ended) = mpsc::unbounded_channel();
     let env = Env {
@@ -26,7 +26,7 @@ async fn alone(dir: &std::path::Path) -> (Node, mpsc::UnboundedReceiver<ExitCode
         clock: Clock::real(),
         rng: Rng::from_entropy(),
         exit: Exit::with(move |code, _| {
-            // A test that fails does not listen any more.
+            // The receiver is already dropped if the test has failed.
             let _ = end.send(code);
         }),
         waits: chronik_io::Waits::default(),
@@ -49,7 +49,7 @@ async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_
     let (mut node, mut ended) = alone(dir.path()).await;
     let ready = tokio::time::timeout(DEADLINE, node.until_ready());
     ready.await.unwrap();
-    // It stays registered, and nothing in it looks whether that still holds.
+    // The node stays registered, but none of its tasks checks the registration any more.
     node.tasks.shutdown().await;
     let broker = Arc::clone(&node.broker);
     let me = broker.config.node_id;
@@ -71,7 +71,7 @@ async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_
         panic!("another answer: {answer:?}")
     };
 
-    // As if it had yet to be unfenced.
+    // Run the lifecycle again, as if the node were still waiting to be unfenced.
     let sessions = Arc::new(BrokerSessions::new(broker.config.broker_sessions));
     let broker_epoch = tokio::spawn(lifecycle::run(
         broker,
@@ -98,7 +98,7 @@ async fn a_node_that_is_fenced_tells_so_of_itself() {
     let (mut node, _ended) = alone(dir.path()).await;
     let ready = tokio::time::timeout(DEADLINE, node.until_ready());
     ready.await.unwrap();
-    // It would ask to be taken in again.
+    // Stop the tasks, because the lifecycle task would request to be unfenced again.
     node.tasks.shutdown().await;
     let broker = &node.broker;
     let are_fenced = || -> Vec<bool> {

@@ -9,21 +9,21 @@ pub(crate) enum Channel {
     Append,
     /// Snapshots of the metadata log.
     Snapshot,
-    /// Formation, broker heartbeats and requests to the controller. Responses leave in any order.
+    /// Cluster formation, broker heartbeats and requests to the controller. Responses are sent in any order.
     Control,
     /// Replica fetches.
     Replication,
-    /// Partition leaders that check a transaction with its coordinator.
+    /// Requests with which partition leaders verify a transaction with its coordinator.
     Verification,
-    /// Transaction markers. A check may wait for a marker, so they share no connection.
+    /// Transaction markers. They have their own connection, because a verification may wait for a marker.
     Markers,
     /// Requests of the console and the schema registry, whose large responses must not delay heartbeats.
     Console,
     /// The state and the dead letters of share groups.
     Share,
-    /// Probes that are larger than a packet.
+    /// Link probes, padded to be larger than one packet.
     Probe,
-    /// The same reports without padding, which arrive where large packets or new connections do not.
+    /// Link probes without padding, whose reports still arrive on a link that drops large packets or new connections.
     Report,
 }
 
@@ -58,7 +58,7 @@ impl Channel {
         }
     }
 
-    /// Whether its requests are served concurrently, so that responses come in any order.
+    /// Whether the channel's requests are served concurrently, so that responses come in any order.
     pub(crate) const fn is_concurrent(self) -> bool {
         matches!(
             self,
@@ -66,7 +66,8 @@ impl Channel {
         )
     }
 
-    /// Whether it only tests the link. Its connections come and go, which says nothing about the peer's process.
+    /// Whether the channel only tests the link. Its connections are opened and closed routinely, so a close does not
+    /// mean that the peer has stopped.
     pub(crate) const fn is_probe(self) -> bool {
         matches!(self, Self::Probe | Self::Report)
     }

@@ -1,9 +1,8 @@
-//! Who may stay connected to the listener for nodes.
+//! Limits the connections to the internal listener.
 //!
-//! Strangers have a few places each, so that one of them cannot keep nodes out by saying nothing. A
-//! node has a few connections of each kind, and the oldest give way: it makes a new one when the
-//! network has swallowed the last, of which nobody here is ever told.
-//! Keeps I14.
+//! Each source address gets a few slots for unauthenticated connections, so that a silent client cannot lock out the
+//! nodes. An authenticated node may have a few connections per channel, and beyond that its oldest is closed: a node
+//! reconnects when the network has silently dropped a connection, which this side never notices. Keeps I14.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
@@ -15,14 +14,16 @@ use tokio::sync::oneshot;
 
 use super::Channel;
 
-/// Connections from one address that have proven nothing yet. Nodes behind one address have several
-/// each, for the time of two messages.
+/// The limit on unauthenticated connections from one address. Several nodes may share an address, and each has several
+/// connections that are unauthenticated for two messages.
 const UNAUTHENTICATED_MAX: usize = 16;
-/// A node has one, and another while the first is dying.
+/// The limit on a node's connections per channel. A node normally has one, and a second while the first has not been
+/// closed yet.
 const OF_A_KIND_MAX: usize = 4;
 
-/// A late message on an older connection must not undo a newer one about the same partitions, and a
-/// late marker must not end the producer's next transaction.
+/// The most connections that one node may have on a channel. Replication and markers allow only one, because a late
+/// message on an older connection must not undo a newer message about the same partitions, and a late marker must not
+/// end the producer's next transaction.
 const fn most(channel: Channel) -> usize {
     match channel {
         Channel::Replication | Channel::Markers | Channel::Probe | Channel::Report => 1,
@@ -36,11 +37,11 @@ const fn most(channel: Channel) -> usize {
     }
 }
 
-/// Connections that have proven nothing yet, by where they come from. Cheap to clone.
+/// Counts the unauthenticated connections by source address. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnauthenticatedConnections(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
 
-/// A stranger's place, given back when dropped.
+/// The slot of one unauthenticated connection, released when dropped.
 #[derive(Debug)]
 pub(crate) struct UnauthenticatedSlot {
     all: UnauthenticatedConnections,
@@ -48,7 +49,7 @@ pub(crate) struct UnauthenticatedSlot {
 }
 
 impl UnauthenticatedConnections {
-    /// `None` if too many come from there.
+    /// Takes a slot. Returns `None` if the address already has too many unauthenticated connections.
     pub(crate) fn admit(&self, from: IpAddr) -> Option<UnauthenticatedSlot> {
         let from = network(from);
         let mut all = self.0.lock();
@@ -76,7 +77,7 @@ impl Drop for UnauthenticatedSlot {
     }
 }
 
-/// Whoever has one IPv6 address has the rest of its network as well.
+/// Maps an IPv6 address to its /64 network, because the owner of one address can use all others in that network.
 fn network(from: IpAddr) -> IpAddr {
     match from.to_canonical() {
         IpAddr::V6(ip) => {
@@ -87,15 +88,15 @@ fn network(from: IpAddr) -> IpAddr {
     }
 }
 
-/// Who is told to go when others of its node and class come.
+/// For each member and channel, one sender per connection, oldest first. Dropping a sender closes its connection.
 type Held = BTreeMap<(Member, Channel), VecDeque<oneshot::Sender<()>>>;
 
-/// Connections of nodes, by whose they are and what for.
+/// The authenticated connections, by member and channel.
 #[derive(Debug, Default)]
 pub(crate) struct Nodes(Mutex<Held>);
 
 impl Nodes {
-    /// The connection is to end when the receiver says anything.
+    /// Registers a connection. The caller must close the connection when the returned receiver completes.
     pub(crate) fn admit(&self, member: Member, channel: Channel) -> oneshot::Receiver<()> {
         let (place, replaced) = oneshot::channel();
         let mut all = self.0.lock();
@@ -124,7 +125,8 @@ mod tests {
         let all = UnauthenticatedConnections::default();
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let mut admitted = Vec::new();
-        // One network of IPv6 is one place, and so is an IPv4 address in either form.
+        // All addresses of an IPv6 network count as one source, and so do the plain and the IPv6-mapped form of an IPv4
+        // address.
         for (crowd, other) in [
             (["2001:db8::1", "2001:db8::2"], "2001:db8:0:1::1"),
             (["10.0.0.1", "::ffff:10.0.0.1"], "10.0.0.2"),

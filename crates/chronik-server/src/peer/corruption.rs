@@ -1,7 +1,7 @@
 //! Counts the messages that arrive corrupt, by the node that has sent them.
 //!
-//! One is logged and sent again. Several within a few minutes are a fault of the link, which the status names.
-//! Absent: corrupt handshakes, whose sender is unknown.
+//! A single corrupt message is logged and sent again. Several within a few minutes count as a fault of the link, which
+//! the cluster status reports. Absent: corrupt handshakes, whose sender is unknown.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -27,7 +27,7 @@ pub(crate) struct CorruptMessages {
 #[derive(Debug, Default)]
 struct History {
     total: u64,
-    /// The last [`REPEATED`] ones, oldest first.
+    /// The arrival times of the last [`REPEATED`] corrupt messages, oldest first.
     recent: VecDeque<Instant>,
     logged_at: Option<Instant>,
 }
@@ -64,7 +64,8 @@ impl CorruptMessages {
         read
     }
 
-    /// How many have come from a node since this one started, if its link has a fault now.
+    /// The number of corrupt messages from `node` since this node started, or `None` unless the link currently has a
+    /// fault.
     pub(crate) fn repeated_from(&self, node: NodeId) -> Option<u64> {
         let by_node = self.by_node.lock();
         let history = by_node.get(&node)?;
@@ -73,7 +74,7 @@ impl CorruptMessages {
         is_repeated.then_some(history.total)
     }
 
-    /// How many have come from each node since this one started.
+    /// The number of corrupt messages from each node since this node started.
     pub(crate) fn totals(&self) -> Vec<(NodeId, u64)> {
         let by_node = self.by_node.lock();
         by_node

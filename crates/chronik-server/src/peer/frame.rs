@@ -1,4 +1,4 @@
-//! Frames between nodes.
+//! The framing of messages between nodes.
 //!
 //! ```text
 //! plain frame:       length u32, message
@@ -7,9 +7,11 @@
 //! request:           key u16, correlation u32, body
 //! response:          correlation u32, status u8 (0 done, 1 refused with a reason), body
 //! ```
-//! The handshake uses plain frames, and agrees on the [`Framing`] of all that follow. A checksum is a CRC-32C. That of
-//! a frame covers its ranges and its message, except for the bytes in those ranges: they are the payloads of large record
-//! batches, whose own CRC the follower verifies. A second pass over them would make bulk replication slower.
+//! The handshake uses plain frames, and negotiates the [`Framing`] of all later frames. Checksums are CRC-32C. A
+//! frame's
+//! checksum covers its list of ranges and its message, except for the bytes inside those ranges. These are the payloads
+//! of large
+//! record batches, whose own CRC the follower verifies. A second pass over them would make bulk replication slower.
 //!
 //! Keeps I14: a length is checked before anything is allocated. The head has its own checksum, because the reader would
 //! otherwise wait for the bytes of a corrupt length.
@@ -22,11 +24,11 @@ use chronik_protocol::Rope;
 use crc_fast::{CrcAlgorithm, Digest, crc32_iscsi};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 
-/// A batch of records travels whole, and may be as long as a client's request.
+/// The limit on a message body. A record batch is never split, and may be as large as a client's request.
 pub(crate) const BODY_BYTES_MAX: usize = 256 << 20;
-/// Room that a message gets at once; a longer one grows as it arrives.
+/// The most memory that is allocated for a message up front. A longer message's buffer grows as its bytes arrive.
 const READ_BYTES: usize = 8 << 20;
-/// Before the proof nobody sends more.
+/// The limit on a handshake message, and so on any message from an unauthenticated peer.
 pub(crate) const HELLO_BYTES_MAX: usize = 1024;
 
 /// The first two bytes of a TLS connection.
@@ -36,18 +38,18 @@ const ANSWER_HEAD: usize = 5;
 const MESSAGE_BYTES_MAX: usize = REQUEST_HEAD + BODY_BYTES_MAX;
 const CHECKSUMMED_HEAD: usize = 16;
 const RANGE_BYTES: usize = 8;
-/// Further ranges are covered by the frame's checksum.
+/// The most ranges that a frame lists. The bytes of any further ranges are covered by the frame's checksum.
 const RANGES_MAX: usize = 1 << 16;
 
 /// The layout of a connection's requests and responses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Framing {
-    /// With a peer of release 0.6.0 or older.
+    /// Frames without checksums, for a peer of release 0.6.0 or older.
     Plain,
     Checksummed,
 }
 
-/// A request as it came.
+/// A received request.
 #[derive(Debug)]
 pub(crate) struct Request {
     pub(crate) key: u16,
@@ -55,15 +57,15 @@ pub(crate) struct Request {
     pub(crate) body: Bytes,
 }
 
-/// An answer as it came.
+/// A received response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) correlation: u32,
-    /// The answer, or why there is none.
+    /// The response body, or the peer's error message.
     pub(crate) result: Result<Bytes, String>,
 }
 
-/// An answer on its way out, in pieces.
+/// An outgoing response, whose body may consist of several buffers.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) correlation: u32,
@@ -82,12 +84,13 @@ impl Reply {
     }
 }
 
-/// Whether a read has failed because the bytes were changed on their way. TLS reports that in the same way.
+/// Whether a read has failed because the bytes were corrupted in transit. TLS reports corruption with the same error
+/// kind.
 pub(crate) fn is_corrupt(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidData
 }
 
-/// A small frame then takes one read, and leaves none that finds the socket empty.
+/// Buffers a reader, so that a small frame takes one read and no further read that finds the socket empty.
 pub(crate) fn buffered<R: AsyncRead>(from: R) -> BufReader<R> {
     BufReader::with_capacity(2048, from)
 }
@@ -214,7 +217,7 @@ impl Framing {
         Ok(message)
     }
 
-    /// The bytes of a frame up to its body. `head` is the start of the message.
+    /// Encodes the part of a frame that precedes the body. `head` is the start of the message.
     fn begin_frame(
         self,
         head: &[u8],
@@ -271,7 +274,7 @@ fn checksum<'a>(ranges: &[u8], pieces: impl IntoIterator<Item = &'a [u8]>) -> u3
     u32::try_from(digest.finalize()).expect("a CRC-32 has 32 bits")
 }
 
-/// With one system call where the socket allows it. Small pieces are joined; large ones are not copied.
+/// Writes a frame, with one system call if the socket allows it. Small pieces are joined; large ones are not copied.
 async fn write_all(
     to: &mut (impl AsyncWrite + Unpin),
     mut head: BytesMut,
@@ -345,7 +348,7 @@ mod tests {
         }
     }
 
-    /// A response whose upper-case letters have their own checksum.
+    /// An encoded response in which the upper-case letters are the self-checked ranges.
     async fn checksummed_response() -> Vec<u8> {
         let reply = Reply {
             correlation: 3,

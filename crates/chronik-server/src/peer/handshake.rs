@@ -1,20 +1,21 @@
-//! The first words between two nodes: who they are, and that both know the cluster's secret.
+//! The handshake between two nodes, in which they identify themselves and prove that they know the cluster secret.
 //!
 //! ```text
-//! caller:   version u8, class u8, cluster 16 bytes (zero: none yet), node i32, directory 16 bytes,
-//!           the node it means to reach i32, nonce 16 bytes
-//! answerer: version u8, cluster 16 bytes, node i32, directory 16 bytes, nonce 16 bytes, proof 32 bytes
-//!           or: 0xff, why not
+//! caller:   version u8, channel u8, cluster 16 bytes (zero: none yet), node i32, directory 16 bytes,
+//!           target node i32, nonce 16 bytes
+//! acceptor: version u8, cluster 16 bytes, node i32, directory 16 bytes, nonce 16 bytes, proof 32 bytes
+//!           or: 0xff, the reason for the refusal
 //! caller:   proof 32 bytes
 //! ```
-//! The caller's version is 1, and its nonce offers checksums (`secret`). An answerer accepts with version 2, and all later
-//! frames then have them. The proofs cover the offer, so a flipped bit cannot turn checksums off.
+//! The caller sends version 1, and offers checksums in its nonce (see `secret`). The acceptor agrees by sending version
+//! 2,
+//! and all later frames then have checksums. The proofs cover the offer, so a flipped bit cannot turn checksums off.
 //!
-//! A proof is the HMAC-SHA-256 of both hellos under the secret, with a label for each side, so that
-//! none can be replayed or reflected. Without a secret (loopback only) the key is empty, and the
-//! listener decides what such a connection may do. `secret` chooses the key during a rotation.
-//! Over TLS the proofs also cover the answerer's certificate (channel binding), so a proxy that ends
-//! TLS with another certificate cannot pass them on.
+//! A proof is the HMAC-SHA-256 of both sides' first messages, keyed with the secret. Each side adds its own label, so
+//! that a proof cannot be replayed or reflected. Without a secret (loopback only) the key is empty, and the listener
+//! decides what such a connection may do. The `secret` module chooses the key during a rotation. Over TLS the proofs
+//! also cover the acceptor's certificate (channel binding), so a proxy that terminates TLS with another certificate
+//! cannot relay them.
 
 use std::fmt;
 use std::io;
@@ -37,14 +38,14 @@ const VERSION: u8 = 1;
 const VERSION_WITH_CHECKSUMS: u8 = 2;
 const REFUSED: u8 = 0xff;
 const PROOF_BYTES: usize = 32;
-/// For the whole exchange.
+/// The timeout of the whole handshake.
 const HELLO_MAX: Duration = Duration::from_secs(5);
 
 /// One end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Identity {
     pub(crate) member: Member,
-    /// `None` before it is part of one.
+    /// `None` until the node is part of a cluster.
     pub(crate) cluster_id: Option<ClusterId>,
 }
 
@@ -53,7 +54,7 @@ pub(crate) struct Identity {
 pub(crate) struct Accepted {
     pub(crate) peer: Identity,
     pub(crate) channel: Channel,
-    /// Whether the caller has proven a secret. Otherwise `peer` is only its claim.
+    /// Whether the caller has proven that it knows a non-empty secret. If not, `peer` is unverified.
     pub(crate) has_secret: bool,
     pub(crate) framing: Framing,
 }
@@ -66,15 +67,15 @@ struct Hello {
     nonce: [u8; NONCE_BYTES],
 }
 
-/// Why two nodes do not talk.
+/// Why a handshake failed.
 #[derive(Debug)]
 pub(crate) enum HandshakeError {
     Io(io::Error),
-    /// The other side is no node of Chronik, or of a version we do not know.
+    /// The peer is not a Chronik node, or uses an unknown handshake version.
     Malformed(DecodeError),
-    /// It does not know our secret.
+    /// The peer does not know this node's cluster secret.
     NotProven,
-    /// We refuse, or were refused.
+    /// Either side refused the connection, for the given reason.
     Refused(String),
     TimedOut,
 }
@@ -111,8 +112,8 @@ impl From<DecodeError> for HandshakeError {
     }
 }
 
-/// Says hello as the one who connected; `to` is the node it means to reach. Returns the node that has responded,
-/// and the framing of the connection.
+/// Runs the handshake as the connecting node; `to` is the node that it expects to reach. Returns the identity of the
+/// node that has responded, and the framing of the connection.
 pub(crate) async fn introduce(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     me: Identity,
@@ -205,7 +206,7 @@ pub(crate) async fn welcome(
     .await
 }
 
-/// Reads a hello that came without TLS, and tells the caller why it is refused.
+/// Reads the first message of a handshake without TLS, and responds that TLS is required.
 pub(crate) async fn refuse_plaintext<T>(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> Result<T, HandshakeError> {
@@ -233,7 +234,8 @@ pub(super) async fn in_time<T>(
         .unwrap_or(Err(HandshakeError::TimedOut))
 }
 
-/// What does not belong together is told why, before any proof: it is no secret.
+/// Checks that the node ids and cluster ids are compatible. The reason for a mismatch is sent before authentication,
+/// because it is not secret.
 fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(), String> {
     let own = me.member.node_id;
     if to != own && to != ANY_NODE {
@@ -246,7 +248,7 @@ fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(
         ));
     }
     match (me.cluster_id, peer.cluster_id) {
-        // Voters must be able to talk about which cluster it is to be.
+        // The control channel is exempt, because voters use it to agree on a cluster id.
         (Some(ours), Some(theirs)) if ours != theirs && channel != Channel::Control => {
             Err(format!(
                 "cluster id mismatch between node {own} and node {}: {ours} and {theirs}",
@@ -316,7 +318,7 @@ mod tests {
         }
     }
 
-    /// What the caller and the answerer make of each other.
+    /// Runs a handshake, and returns the peer identity or the error that each side gets.
     async fn meet(
         caller: (Identity, &str),
         answerer: (Identity, &str),
@@ -369,7 +371,8 @@ mod tests {
         }
     }
 
-    /// Whether a secret was proven; `None` if the handshake fails. A node is `CURRENT[+PREVIOUS]`.
+    /// Whether a non-empty secret was proven, or `None` if the handshake fails. Each node's secrets are given as
+    /// `CURRENT[+PREVIOUS]`.
     async fn has_secret(caller: &str, answerer: &str) -> Option<bool> {
         let [ours, theirs] = [caller, answerer].map(|text| {
             let mut keys = text.split('+').map(str::as_bytes);

@@ -1,10 +1,10 @@
 //! One connection to a peer, from its first message until it breaks.
 //!
-//! Messages go out in the order of the calls; answers are matched by their correlation ids. A
-//! connection that owes an answer and receives no byte for too long is broken: TCP alone would
-//! notice a cut network minutes after it is whole again. A slow link is not broken. A control
-//! request may rightly take long, so a silent control connection is probed with a request that does
-//! not. What is lost with a connection is answered as interrupted; nothing is sent twice here.
+//! Requests are sent in the order of the calls, and responses are matched by correlation id. A connection counts as
+//! broken if a response is pending and no byte arrives for too long, because TCP alone would notice a network partition
+//! only minutes after it has ended. A slow link does not count as broken. A control request may legitimately take long,
+//! so a silent control connection is probed with a fast request. Requests that are lost with a connection fail as
+//! interrupted; this module never resends them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,22 +28,24 @@ use super::resolver::ConnectError;
 use super::transport::{self, Stream};
 use super::{Channel, PeerApiKey};
 
-/// Messages that may wait to be sent on one connection.
+/// The most messages that may be queued on one connection.
 const OUTBOX: usize = 256;
-/// A connection without a request for this long gets one, so that a firewall neither forgets it nor drops it unnoticed.
+/// A connection that has been idle for this long sends a keepalive request, so that a firewall neither expires it nor
+/// drops it unnoticed.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// More than fits into a jumbo frame.
+/// Padding that makes a message larger than a jumbo frame.
 pub(crate) static PADDING: [u8; 9216] = [0; 9216];
-/// How often a control connection that owes an answer is checked for received bytes. It is probed
-/// after one silent interval.
+/// How often a control connection with a pending response is checked for received bytes. It is probed after one silent
+/// interval.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A probed connection is broken after this many silent intervals.
 const SILENT_INTERVALS_MAX: u32 = 6;
 
-/// The error for every request of a lost voter. Part of the protocol: the voter exits when it gets it.
+/// The error for every request from a voter that a quorum recovery has removed. The text is part of the protocol: the
+/// voter exits when it receives it.
 pub(crate) const LOST_VOTER: &str = "fenced: the metadata quorum was recovered without this voter";
 
-/// A message on its way.
+/// A queued request, with the sender for its response.
 pub(super) struct Message {
     pub(super) key: PeerApiKey,
     pub(super) body: Bytes,
@@ -54,7 +56,7 @@ pub(super) type Reply = oneshot::Sender<Result<Bytes, TransportError>>;
 pub(super) type Outbox = mpsc::Sender<Message>;
 type Pending = Arc<Mutex<BTreeMap<u32, Reply>>>;
 
-/// The other end of a connection, as the handshake has shown it.
+/// The other end of a connection, as identified by the handshake.
 #[derive(Clone)]
 pub(super) struct Counterpart {
     node: NodeId,
@@ -72,24 +74,24 @@ impl Counterpart {
     }
 }
 
-/// How long a channel may be silent while an answer is due.
+/// How long a channel may be silent while a response is pending.
 const fn silence_max(channel: Channel) -> Duration {
     match channel {
         Channel::Heartbeat | Channel::Probe | Channel::Report => Duration::from_secs(1),
-        // These wait for a sync over there.
+        // These requests wait for a disk sync on the peer.
         Channel::Append | Channel::Snapshot => Duration::from_secs(10),
-        // These wait for a decision.
+        // These requests wait until the peer has processed them, which can take long.
         Channel::Control
         | Channel::Verification
         | Channel::Markers
         | Channel::Console
         | Channel::Share => Duration::from_secs(60),
-        // An empty answer comes after a second.
+        // The leader sends an empty response after one second if it has no records.
         Channel::Replication => Duration::from_secs(3),
     }
 }
 
-/// Connects when polled first; ends with the connection.
+/// Spawns a task that connects and then sends the messages of the returned queue. The task ends with the connection.
 pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Channel) -> Outbox {
     let (outbox, inbox) = mpsc::channel(OUTBOX);
     chronik_io::task::spawn(async move {
@@ -152,7 +154,8 @@ pub(super) async fn introduce(
     };
     match introduced.await {
         Ok((stream, (peer, framing))) => {
-            // Voters of different clusters may still talk about which one it is to be.
+            // Voters with different cluster ids also pass the handshake, to agree on one, so the recorded refusal is
+            // cleared only if the ids match.
             if peer.cluster_id == me.cluster_id {
                 caller.contacts.agreed(address);
             }
@@ -164,7 +167,7 @@ pub(super) async fn introduce(
             Ok((stream, counterpart))
         }
         Err(error) => {
-            // Not a matter of time: somebody has to look.
+            // A retry cannot fix a rejected handshake, so it is logged.
             let is_refusal = matches!(
                 error,
                 handshake::HandshakeError::Refused(_) | handshake::HandshakeError::NotProven
@@ -207,7 +210,7 @@ async fn carry(
     ));
     let (mut correlation, mut seen) = (0_u32, None);
     let mut look = tokio::time::interval(silence_max);
-    // After a long write or a pause of the process, two looks must not follow each other at once.
+    // After a long write or a pause of the process, two silence checks must not run back to back.
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut probe = tokio::time::interval(PROBE_INTERVAL);
     probe.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -229,13 +232,15 @@ async fn carry(
                     SILENT_INTERVALS_MAX.. => break,
                     _ => continue,
                 }
-                // Every version answers this at once, if only with an error. The answer is dropped.
+                // Every version responds to DescribeQuorum at once, even if only with an error. The response is
+                // discarded.
                 correlation = correlation.wrapping_add(1);
                 (PeerApiKey::DescribeQuorum, Bytes::new())
             }
             _ = look.tick() => {
                 let oldest = pending.lock().keys().next().copied();
-                // Control answers come in any order: other bytes are no progress of the oldest.
+                // Responses on a concurrent channel come in any order, so received bytes do not show progress of the
+                // oldest request.
                 let bytes = (!channel.is_concurrent()).then(|| received.get());
                 let now = oldest.map(|oldest| (oldest, bytes));
                 if now.is_some() && now == seen {
@@ -274,11 +279,11 @@ async fn carry(
         }
     }
     reading.abort();
-    // Dropped replies say that the connection broke.
+    // Dropping the senders notifies the callers that the connection broke.
     pending.lock().clear();
 }
 
-/// Returns once no byte has moved for `silence_max`.
+/// Returns once no byte has been transferred for `silence_max`.
 async fn until_silent(bytes: &ByteCount, silence_max: Duration) {
     let mut seen = None;
     while seen.replace(bytes.get()) != Some(bytes.get()) {
@@ -293,7 +298,8 @@ async fn read_answers(
     fenced: Arc<Notify>,
 ) {
     while let Ok(answer) = peer.read_answer(&mut reader).await {
-        // Only here has the peer proven that it knows the cluster secret.
+        // The error is trusted only here, after the handshake, where the peer has proven that it knows the cluster
+        // secret.
         if answer.result.as_ref().is_err_and(|why| why == LOST_VOTER) {
             fenced.notify_one();
         }
@@ -322,7 +328,7 @@ mod tests {
         }
     }
 
-    /// A call with 4 MiB each way over a link of 4 Mbit/s that is cut after so many steps of 100 ms.
+    /// Makes a call with 4 MiB each way over a link of 4 Mbit/s that is cut after `steps` steps of 100 ms.
     async fn call_over_slow_link(steps: usize) -> Option<Bytes> {
         let (ours, mut theirs) = tokio::io::duplex(STEP_BYTES);
         let (reader, writer) = tokio::io::split(ours);

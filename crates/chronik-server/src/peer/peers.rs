@@ -24,8 +24,8 @@ use super::reachability::Reachability;
 use super::resolver::Resolver;
 use super::{Channel, Identity, PeerApiKey, Secret};
 
-/// The listener under which a broker registers its address for other nodes. Names of clients'
-/// listeners are in capitals.
+/// The listener name under which a broker registers its address for other nodes. It cannot clash with client listeners,
+/// whose names are upper case.
 pub(crate) const LISTENER: &str = chronik_settings::INTERNAL_LISTENER;
 
 /// This node's identity and credentials for outgoing connections.
@@ -34,7 +34,7 @@ pub(super) struct Caller {
     pub(super) member: Member,
     pub(super) cluster_id: watch::Receiver<Option<ClusterId>>,
     pub(super) secret: Secret,
-    /// `None` connects in plaintext.
+    /// The TLS context, or `None` to connect in plaintext.
     pub(super) tls: Option<Arc<TlsContext>>,
     pub(super) rng: Rng,
     pub(super) contacts: Arc<Reachability>,
@@ -97,7 +97,7 @@ impl Peers {
             tokio::select! {
                 biased;
                 response = call => responses.extend(response.ok().map(|body| (node, body))),
-                // The connection may be to a machine that has lost its power.
+                // Close the connection, because the peer's machine may have lost power.
                 () = &mut timeout => self.hang_up(node, channel),
             }
         }
@@ -128,13 +128,13 @@ impl Peers {
         }
     }
 
-    /// Makes all connections with TLS, if there is a context.
+    /// Uses TLS for all connections if `tls` is set.
     pub(crate) fn with_tls(mut self, tls: Option<Arc<TlsContext>>) -> Self {
         self.caller.tls = tls;
         self
     }
 
-    /// The same node with separate connections, and without known addresses.
+    /// Returns a `Peers` with the same identity, but with its own connections and no known addresses.
     pub(crate) fn with_own_connections(&self) -> Self {
         Self {
             caller: self.caller.clone(),
@@ -156,7 +156,7 @@ impl Peers {
         self.caller.contacts.take_failed_connect(node)
     }
 
-    /// When a connection attempt to a node has last failed that writes or the metadata log needed.
+    /// The time of the last failed connection attempt to `node` that held up writes or the metadata log.
     pub(crate) fn work_blocked_at(&self, node: NodeId) -> Option<chronik_types::Instant> {
         self.caller.contacts.work_blocked_at(node)
     }
@@ -171,12 +171,12 @@ impl Peers {
         self.caller.fenced.notified().await;
     }
 
-    /// A node has connected to this one.
+    /// Records that `node` has connected to this node.
     pub(crate) fn note_begun(&self, node: NodeId) {
         self.caller.contacts.begun(node);
     }
 
-    /// A node's connection to this one has ended.
+    /// Records that a connection from `node` has ended.
     pub(crate) fn note_ended(&self, node: NodeId) {
         self.caller.contacts.ended(node);
     }
@@ -232,7 +232,8 @@ impl Peers {
         addresses.announced.insert(member, address);
     }
 
-    /// Sends a message at once, after those sent before it; the future waits for the answer.
+    /// Queues a request immediately, behind earlier requests on its connection. The returned future waits for the
+    /// response.
     pub(crate) fn call(
         &self,
         node: NodeId,
@@ -351,7 +352,7 @@ mod tests {
         }
     }
 
-    /// A node that answers one message with its own id.
+    /// Starts a node that responds to one request with its own id, and returns its address.
     async fn node(id: i32) -> String {
         let listener = net::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -363,7 +364,7 @@ mod tests {
             let request = framing.read_request(&mut socket).await.unwrap();
             let answer = frame::Reply::new(request.correlation, Ok(Bytes::from(id.to_string())));
             framing.write_answer(&mut socket, &answer).await.unwrap();
-            // Open until the caller has read.
+            // Keep the connection open until the caller has read the response.
             let _ = framing.read_request(&mut socket).await;
         });
         address

@@ -1,4 +1,4 @@
-//! A connection that tests the link to a peer with one request at a time, and says why it failed.
+//! A connection that tests the link to a peer with one request at a time, and reports the kind of failure.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::resolver::ConnectError;
 use super::transport::Stream;
 use super::{Channel, PeerApiKey, Peers, frame, link};
 
-/// It cannot be used again after a failure.
+/// A connection for link probes. It cannot be used again after a failure.
 pub(crate) struct ProbeConnection {
     stream: BufReader<Stream>,
     peer: link::Counterpart,
@@ -19,8 +19,8 @@ pub(crate) struct ProbeConnection {
 }
 
 impl ProbeConnection {
-    /// A timeout after TCP has connected is reported as [`LinkFailure::LargePackets`], here and in [`Self::call`]. The
-    /// caller has to confirm that small packets arrive.
+    /// Connects to a node. A timeout after TCP has connected is reported as [`LinkFailure::LargePackets`], here and in
+    /// [`Self::call`]. The caller has to confirm that small packets arrive.
     pub(crate) async fn open(
         peers: &Peers,
         node: NodeId,

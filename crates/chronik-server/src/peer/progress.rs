@@ -1,4 +1,4 @@
-//! Socket halves that tell a slow link from a silent one by the bytes that move.
+//! Socket halves that count the bytes transferred, so that a slow link can be distinguished from a silent one.
 
 use std::io;
 use std::pin::Pin;
@@ -15,7 +15,7 @@ pub(super) struct Counted<T> {
     count: ByteCount,
 }
 
-/// The bytes so far; wraps around. Cheap to clone.
+/// The number of bytes transferred so far, which wraps around. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ByteCount(Arc<AtomicUsize>);
 

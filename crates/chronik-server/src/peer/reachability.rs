@@ -1,7 +1,7 @@
-//! Which nodes this one has just lost sight of, by the connections both ways, and which refuse it.
+//! Tracks which nodes have just disconnected, in either direction, and which nodes refuse this node's handshake.
 //!
-//! Good for a short wait or a line of the log, never for a decision: a connection may end for other
-//! reasons.
+//! A connection may end although its node is running, so this state is used only for short waits and log messages,
+//! never for a decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,19 +13,20 @@ use chronik_types::{CollectBTree, Instant, NodeId};
 
 use super::Channel;
 
-/// An election takes less, where there can be one.
+/// How long a node counts as recently disconnected. A leader election, if one is possible, takes less time.
 const LATELY: Duration = Duration::from_secs(2);
 
 /// The nodes whose connections have just ended or been refused.
 pub(super) struct Reachability {
     clock: Clock,
-    /// Nodes whose connection has ended and did not come back, and when.
+    /// The nodes that have disconnected and not reconnected, with the time of the disconnect.
     gone: Mutex<BTreeMap<NodeId, Instant>>,
-    /// Why nodes refuse this one, by their addresses: it is tried again and again, and told once.
+    /// The last reason for a refused handshake, by address. It is kept so that a refusal is logged once, not on every
+    /// retry.
     refusals: Mutex<BTreeMap<String, String>>,
     /// The nodes to which a connection attempt has failed since their last probe.
     failed_connects: Mutex<BTreeSet<NodeId>>,
-    /// When an attempt that writes or the metadata log wait for has last failed.
+    /// For each node, the time of the last failed connection attempt that held up writes or the metadata log.
     blocked_work: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
@@ -46,14 +47,14 @@ impl Reachability {
         }
     }
 
-    /// Whoever listens there refuses this node; whether that is news.
+    /// Records that the node at `address` refused the handshake. Returns whether the reason is new.
     pub(super) fn refused(&self, address: &str, why: &str) -> bool {
         let mut refusals = self.refusals.lock();
         let before = refusals.insert(address.to_owned(), why.to_owned());
         before.as_deref() != Some(why)
     }
 
-    /// Whoever listens there is of the same cluster.
+    /// Clears the refusal for `address`, after a handshake has shown that its node is in the same cluster.
     pub(super) fn agreed(&self, address: &str) {
         let mut refusals = self.refusals.lock();
         refusals.remove(address);
@@ -61,7 +62,8 @@ impl Reachability {
 
     pub(super) fn note_failed_connect(&self, node: NodeId, channel: Channel) {
         self.failed_connects.lock().insert(node);
-        // These two mostly serve the status.
+        // Failures on these two channels do not count as blocked work, because the channels mostly serve status
+        // requests.
         if !matches!(channel, Channel::Control | Channel::Console) {
             self.blocked_work.lock().insert(node, self.clock.now());
         }
@@ -75,19 +77,19 @@ impl Reachability {
         self.failed_connects.lock().remove(&node)
     }
 
-    /// A connection with a node has ended.
+    /// Records that a connection with `node` has ended.
     pub(super) fn ended(&self, node: NodeId) {
         let mut gone = self.gone.lock();
         gone.insert(node, self.clock.now());
     }
 
-    /// A node has proven that it is there.
+    /// Records that a connection with `node` has passed the handshake.
     pub(super) fn begun(&self, node: NodeId) {
         let mut gone = self.gone.lock();
         gone.remove(&node);
     }
 
-    /// Nodes that have gone so lately that others may not have taken over from them yet.
+    /// The nodes that disconnected so recently that other nodes may not have taken over from them yet.
     pub(super) fn just_gone(&self) -> BTreeSet<NodeId> {
         let gone = self.gone.lock();
         let now = self.clock.now();

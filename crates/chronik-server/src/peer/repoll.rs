@@ -1,7 +1,7 @@
 //! Polls a future again at once if it has woken itself.
 //!
-//! The parts of one connection pass messages within one task. Tokio takes a task that wakes itself for one that yields,
-//! and wakes another thread for it.
+//! The parts of one connection pass messages to each other within one task. Tokio treats a task that wakes itself as
+//! yielding and wakes another thread to run it, which polling again avoids.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::task::AtomicWaker;
 
-/// After so many polls in a row, other tasks have their turn.
+/// After this many polls in a row, the task yields to other tasks.
 const POLLS_MAX: usize = 8;
 
 const IDLE: u8 = 0;

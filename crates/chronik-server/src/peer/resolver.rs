@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// The least time between two look-ups of a name.
+/// The minimum interval between two look-ups of a name.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
 /// A name that no connection has used for this long is forgotten.
 const UNUSED_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -44,7 +44,7 @@ impl From<io::Error> for ConnectError {
     }
 }
 
-/// The addresses of the peers' names.
+/// Caches the IP addresses of the peers' host names.
 pub(crate) struct Resolver {
     clock: Clock,
     names: Mutex<BTreeMap<String, watch::Sender<Name>>>,
@@ -52,7 +52,7 @@ pub(crate) struct Resolver {
 
 #[derive(Default)]
 struct Name {
-    /// Of the last successful look-up. The one that last took a connection comes first.
+    /// The addresses from the last successful look-up. The address that last accepted a connection comes first.
     addresses: Vec<SocketAddr>,
     looked_up_at: Option<Instant>,
     is_pending: bool,
@@ -179,7 +179,8 @@ async fn look_up(clock: Clock, address: String, name: watch::Sender<Name>) {
     });
 }
 
-/// Tries the addresses in turn. Each gets a share of the time, so that a silent one does not hide the others.
+/// Tries the addresses in turn. Each gets a share of the timeout, so that an unresponsive address does not use it all
+/// up.
 async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<(SocketAddr, TcpStream)> {
     let share = CONNECT_MAX / u32::try_from(addresses.len().clamp(1, 4)).unwrap_or(1);
     let mut first_error = None;

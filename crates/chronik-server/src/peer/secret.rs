@@ -3,12 +3,12 @@
 //! ```text
 //! nonce: 12 unpredictable bytes, then the first 4 bytes of their HMAC under the current secret
 //! ```
-//! A caller that offers checksums ends those 12 bytes with [`CHECKSUM_OFFER`]. An older node refuses every other change
-//! of the handshake.
+//! A caller that offers checksums ends those 12 bytes with [`CHECKSUM_OFFER`]. The offer is in the nonce because
+//! an older node would refuse any other change to the handshake.
 //!
-//! While the secret changes, a node also has the previous one. The accepting node sends its proof first,
-//! so it must choose a key: the current one if the caller's nonce was made with it, else the previous
-//! one. Release 0.1.0 sends 16 unpredictable bytes and never examines a nonce.
+//! During a rotation of the secret, a node also has the previous secret. The accepting node sends its proof first, so
+//! it must choose a key: the current one if the caller's nonce was made with it, else the previous one. Release 0.1.0
+//! sends 16 unpredictable bytes and never examines a nonce.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ pub(super) const NONCE_BYTES: usize = 16;
 const RANDOM_BYTES: usize = 12;
 const CHECKSUM_OFFER: &[u8] = b"CRC2";
 
-/// An older caller's nonce passes for an offer once in 2^32 connections. It then refuses the response, and reconnects.
+/// Whether the nonce offers checksums. An older caller's random nonce looks like an offer once in 2^32 connections.
+/// That caller then refuses the response, and reconnects.
 pub(super) fn offers_checksums(nonce: &[u8; NONCE_BYTES]) -> bool {
     nonce[..RANDOM_BYTES].ends_with(CHECKSUM_OFFER)
 }
@@ -35,7 +36,7 @@ pub(crate) struct Secret {
     binding: Vec<u8>,
 }
 
-/// One of the secrets, on one connection.
+/// One of the secrets, with the channel binding of one connection.
 #[derive(Clone, Copy)]
 pub(super) struct Key<'a> {
     bytes: &'a [u8],
@@ -81,7 +82,7 @@ impl Secret {
         }
     }
 
-    /// Cannot be predicted without the secret, whatever the source of `rng`.
+    /// Generates a nonce that cannot be predicted without the secret, even if `rng` is predictable.
     pub(super) fn nonce(&self, rng: &Rng, offers_checksums: bool) -> [u8; NONCE_BYTES] {
         let key = self.key(&self.current);
         let (a, b) = (rng.next_u64().to_be_bytes(), rng.next_u64().to_be_bytes());
@@ -105,7 +106,8 @@ impl Secret {
 }
 
 impl Key<'_> {
-    /// Whether a proof with this key shows anything: any process can compute one with the empty key.
+    /// Whether the key is non-empty. A proof with the empty key authenticates nothing, because any process can compute
+    /// it.
     pub(super) const fn is_secret(self) -> bool {
         !self.bytes.is_empty()
     }

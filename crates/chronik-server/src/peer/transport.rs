@@ -1,6 +1,7 @@
-//! A connection between nodes, plain or with TLS, up to the handshake with the cluster secret.
+//! Sets up a connection between nodes, in plaintext or with TLS, before the handshake with the cluster secret.
 //!
-//! One port serves both while a cluster switches: a plain connection begins with a zero byte.
+//! One port accepts both plaintext and TLS while a cluster switches between them. A plaintext connection is recognised
+//! by its first byte, which is zero.
 
 use std::io;
 

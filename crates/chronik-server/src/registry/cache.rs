@@ -1,7 +1,7 @@
 //! The schema ids that the leader of `_schemas` has accepted for this node's topics.
 //!
-//! All entries belong to one [`Generation`], and end with it. A refusal is never cached, because the id may
-//! be registered a moment later. Keeps I14: beyond its size the oldest entries are evicted.
+//! All entries belong to one [`Generation`], and are dropped when it changes. A refusal is never cached, because the id
+//! may be registered a moment later. Keeps I14: when the cache is full, the oldest entries are evicted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,36 +12,37 @@ use chronik_types::{Instant, LeaderEpoch, Offset, TopicId};
 
 use crate::coordinator::registry::interface::{PayloadSchema, RecordPart, SchemaId, SchemaSource};
 
-/// What an entry takes besides its schema.
+/// The memory that an entry uses, without its schema.
 const ENTRY_BYTES: usize = 256;
 
 /// The schema ids that validation has accepted.
 pub(super) struct SchemaCache {
     generation: Option<Generation>,
-    /// When the generation was last compared with the leader's, or that was tried.
+    /// The time of the last attempt to compare the generation with the leader's.
     checked: Instant,
     entries: BTreeMap<CacheKey, Accepted>,
     /// The keys of `entries` with their schemas, oldest first.
     order: VecDeque<(CacheKey, Option<Arc<Parsed>>)>,
-    /// Each schema once, with the number of its entries.
+    /// Each distinct schema, with the number of entries that use it.
     parsed: BTreeMap<Arc<SchemaSource>, (Arc<Parsed>, usize)>,
     bytes: usize,
     bytes_max: usize,
-    /// Until then no lookup is sent, because the last one has timed out.
+    /// No lookup is sent before this time, because the last lookup has timed out.
     pub(super) paused_until: Instant,
 }
 
-/// A period in which no id leaves a subject.
+/// Identifies a period in which no schema id is removed from a subject.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Generation {
-    /// `_schemas`
+    /// The topic id of `_schemas`.
     pub(super) topic: TopicId,
-    /// Replicas compact at different times, so their `changed` cannot be compared.
+    /// The leader epoch is included because replicas compact at different times, so `changed` cannot be compared
+    /// between leaders.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) changed: Offset,
 }
 
-/// An id with everything that its verdict depends on.
+/// A schema id, with everything that determines whether it is accepted.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct CacheKey {
     pub(super) id: SchemaId,
@@ -85,7 +86,8 @@ impl SchemaCache {
         self.bytes
     }
 
-    /// For how long a deletion may have gone unnoticed.
+    /// The time since the last check with the leader, during which a deletion may have gone unnoticed. Zero if the
+    /// cache is empty.
     pub(super) fn age(&self, now: Instant) -> Duration {
         match self.entries.is_empty() {
             true => Duration::ZERO,
@@ -93,8 +95,8 @@ impl SchemaCache {
         }
     }
 
-    /// Records the leader's generation at `checked`; `None` if the registry is not in use. If a late
-    /// response brings an old generation back, the next check ends it again.
+    /// Records the leader's generation as of `checked`, or `None` if the registry is not in use. If a late response
+    /// restores an old generation, the next check replaces it again.
     pub(super) fn set_generation(&mut self, generation: Option<Generation>, checked: Instant) {
         if self.generation != generation {
             self.generation = generation;
@@ -103,19 +105,20 @@ impl SchemaCache {
         self.checked = checked;
     }
 
-    /// Keeps the entries although the leader has not responded, so that known schemas outlast its failure.
+    /// Marks the cache as checked although the leader has not responded, so that cached schemas keep working while the
+    /// leader is down.
     pub(super) const fn prolong(&mut self, now: Instant) {
         self.checked = now;
     }
 
-    /// The schema that an entry has for this source.
+    /// The parsed schema for this source, if any entry has it.
     pub(super) fn parsed(&self, source: &SchemaSource) -> Option<Arc<Parsed>> {
         self.parsed
             .get(source)
             .map(|(parsed, _)| Arc::clone(parsed))
     }
 
-    /// Adds an entry of the current generation. It stays even if it is larger than the cache.
+    /// Adds an entry of the current generation. The entry is kept even if it alone exceeds the cache's size.
     pub(super) fn insert(&mut self, key: CacheKey, parsed: Option<Arc<Parsed>>) {
         if self.entries.contains_key(&key) {
             return;

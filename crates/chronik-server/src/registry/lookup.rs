@@ -1,10 +1,10 @@
 //! Fills and invalidates a node's cache of schema ids with requests to the leader of `_schemas`.
 //!
 //! ```text
-//! cache's age:  below 1 s ─► used    up to 2 s ─► used, and checked beside    older ─► checked first
+//! cache age:  below 1 s ─► use    up to 2 s ─► use, and check in the background    older ─► check first
 //! ```
 //! Keeps I12: a lookup is one attempt with a deadline. A refusal comes only from a leader that has confirmed
-//! its leadership, because producers take it as final. The work runs in tasks of its own: a connection
+//! its leadership, because producers take it as final. Lookups run in their own tasks, because a connection
 //! does not poll its request while it writes to a slow client.
 
 use std::sync::Arc;
@@ -20,11 +20,12 @@ use crate::coordinator::registry::interface::{SchemaSource, SchemaUse, SchemaVer
 
 const CHECK_AFTER: Duration = Duration::from_secs(1);
 const STALE_AFTER: Duration = Duration::from_secs(2);
-/// Short enough that steady producers never wait for a check, even if the leader does not respond.
+/// The timeout of a check. It is short enough that steady producers never wait for a check, even if the leader does not
+/// respond.
 const CHECK_MAX: Duration = Duration::from_millis(750);
-/// The time for a permit, and again for the leader's response.
+/// The timeout for getting a lookup permit, and separately for the leader's response.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
-/// After a lookup has timed out, others fail at once for this long.
+/// After a lookup has timed out, other lookups fail at once for this long.
 const PAUSE: Duration = Duration::from_secs(1);
 /// An estimate of a parsed schema's memory, as a multiple of its text.
 const PARSED_FACTOR: usize = 16;
@@ -42,11 +43,11 @@ pub(super) struct Found {
 /// The leader of `_schemas` is missing, loading, overloaded or unreachable.
 pub(super) struct Unreachable;
 
-/// An accepted id, or the reason for the producer.
+/// An accepted id, or the reason for its refusal, which is returned to the producer.
 pub(super) type Resolved = Result<Accepted, String>;
 
 impl Registry {
-    /// Returns once the cache may be used.
+    /// Returns once the cache is fresh enough to use, after checking it with the leader if necessary.
     pub(super) async fn check_schema_cache(self: &Arc<Self>) {
         let validation = &self.validation;
         let age = validation.cache.lock().age(self.node.env.clock.now());
@@ -84,7 +85,7 @@ impl Registry {
         }
     }
 
-    /// The verdict on an id, from the cache or else from the leader.
+    /// Returns whether a schema id is accepted, from the cache or else from the leader.
     pub(super) async fn resolve_schema(
         self: &Arc<Self>,
         key: CacheKey,
@@ -142,7 +143,7 @@ impl Registry {
         }))
     }
 
-    /// All topics with this schema share it.
+    /// Parses a schema, or reuses the cached result, which all topics with this schema share.
     async fn parse_schema(&self, source: SchemaSource) -> Result<Arc<Parsed>, String> {
         let registry = self.coordinator.as_ref().ok_or(NOT_IN_USE)?;
         if let Some(parsed) = self.validation.cache.lock().parsed(&source) {
@@ -162,7 +163,7 @@ impl Registry {
         task::blocking(parse).await
     }
 
-    /// `None` if the registry is not in use.
+    /// Sends a lookup to the leader of `_schemas`. Returns `None` if the registry is not in use.
     async fn send_lookup(
         self: &Arc<Self>,
         usage: Option<SchemaUse>,
@@ -185,7 +186,7 @@ impl Registry {
         found.map(Some).ok_or(Unreachable)
     }
 
-    /// `None` unless this node leads `_schemas` and has loaded it.
+    /// Serves a lookup as the leader. Returns `None` unless this node leads `_schemas` and has loaded it.
     pub(super) async fn lead_lookup(self: &Arc<Self>, usage: Option<SchemaUse>) -> Option<Found> {
         let image = self.node.image();
         let (topic, leader) = (image.registry_topic()?.id, registry_leader(&image)?);

@@ -8,10 +8,10 @@ use super::Registry;
 
 const STATUS_CLASSES: [&str; 3] = ["2xx", "4xx", "5xx"];
 
-/// What a node counts.
+/// The schema registry's counters on one node.
 #[derive(Default)]
 pub(super) struct RegistryMetrics {
-    /// By [`STATUS_CLASSES`].
+    /// The number of responses, indexed like [`STATUS_CLASSES`].
     responses: [Counter; 3],
     pub(super) lookups: Counter,
     pub(super) invalid_batches: Counter,
@@ -30,7 +30,7 @@ impl RegistryMetrics {
 }
 
 impl Registry {
-    /// False on all nodes but the leader of `_schemas`.
+    /// Whether the registry refuses changes. Always false except on the leader of `_schemas`.
     pub(crate) async fn is_read_only(&self) -> bool {
         match &self.coordinator {
             Some(registry) => registry

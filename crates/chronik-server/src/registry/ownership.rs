@@ -1,4 +1,5 @@
-//! How the registry gets `_schemas`: its first change ever creates the topic, and an operator hands over any other.
+//! How the registry comes to own `_schemas`: its very first change creates the topic, and an existing topic must be
+//! handed over by an operator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +14,11 @@ use super::{PEER, Registry, RegistryCall, wire};
 use crate::coordinator::registry::interface::RegistryResponse;
 use crate::coordinator::registry::{PARTITION, Unserved};
 
-/// The group in which the instances of other registries elect their leader, unless it was renamed.
+/// The default name of the group in which the instances of other schema registries elect their leader.
 const GROUP: &str = "schema-registry";
 const CREATE_TIMEOUT_MS: i32 = 5_000;
-/// Less than the timeout of a peer's call. Records that are not read by then are checked after the handover.
+/// The time limit for checking the records, which is below the timeout of a peer request. Records that are not read by
+/// then are checked after the handover.
 const RECORD_CHECK_MAX: Duration = Duration::from_secs(5);
 
 impl Registry {
@@ -27,8 +29,8 @@ impl Registry {
         image.registry_topic().is_some() || (self.node.config.registry.is_some() && may_create())
     }
 
-    /// Serves a request from an empty registry, or refuses it. `None` once the registry owns `_schemas`,
-    /// which only a request with records creates.
+    /// Serves a request as an empty registry, or refuses it. Returns `None` once the registry owns `_schemas`. Only a
+    /// request that writes records creates the topic.
     pub(super) async fn serve_without_topic(
         self: &Arc<Self>,
         call: &RegistryCall,
@@ -85,7 +87,7 @@ impl Registry {
         };
         let mut results = self.node.submit(request, CREATE_TIMEOUT_MS).await?;
         match results.pop().and_then(|(_, result)| result.err()) {
-            // Another request was faster.
+            // A concurrent request has created the topic first.
             Some(error) if error.code == ErrorCode::TopicAlreadyExists => {
                 self.node.wait_for_read_barrier().await;
                 Ok(())
@@ -95,8 +97,8 @@ impl Registry {
         }
     }
 
-    /// Refuses to hand `_schemas` over with an unreadable record, or while another registry is running on it.
-    /// The records come first, so that the operator learns of them before stopping that registry.
+    /// Refuses to hand `_schemas` over if it has an unreadable record, or while another registry is running on it. The
+    /// records are checked first, so that the operator learns of a bad record before stopping the other registry.
     pub(crate) async fn check_handover(self: &Arc<Self>) -> ItemResult<()> {
         self.node.wait_for_level(Capability::Registry).await?;
         self.check_records().await?;
@@ -136,7 +138,8 @@ impl Registry {
         Err(ApiError::new(ErrorCode::PolicyViolation, text))
     }
 
-    /// On the leader of `_schemas`: why one of its records cannot be read, or nothing.
+    /// Runs on the leader of `_schemas`. Returns the reason why one of its records cannot be read, or no bytes if none
+    /// was found.
     pub(super) async fn serve_record_check(&self) -> Result<Bytes, String> {
         let not_leader = || format!("this node does not lead {TOPIC}");
         let topic = self.node.image().topic(TOPIC).map(|topic| topic.id);
@@ -180,7 +183,8 @@ impl Registry {
         Err(ApiError::new(ErrorCode::PolicyViolation, text))
     }
 
-    /// Refuses to turn on a topic's validation if no registry could confirm an id.
+    /// Refuses to enable schema validation on a topic if the built-in registry is not in use, because no schema id
+    /// could be confirmed.
     pub(crate) async fn check_can_validate(self: &Arc<Self>) -> ItemResult<()> {
         self.node.wait_for_level(Capability::Registry).await?;
         if !self.is_in_use() {
@@ -200,7 +204,7 @@ impl Registry {
         Err(ApiError::new(ErrorCode::InvalidConfig, text))
     }
 
-    /// On the group's coordinator: one byte that says whether it has members.
+    /// Runs on the coordinator of [`GROUP`]. Returns one byte, which is 1 if the group has members.
     pub(super) async fn serve_group_check(&self) -> Result<Bytes, String> {
         let request = Request::DescribeGroups(vec![GROUP.into()]);
         match self

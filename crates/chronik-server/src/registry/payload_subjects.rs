@@ -1,5 +1,6 @@
-//! Finds the subjects of topics with payload validation. The registry refuses a schema that cannot validate
-//! under such a subject, and the broker refuses the setting while the subject has such a schema.
+//! Finds the subjects of topics with payload validation. The registry refuses to register a schema under such a subject
+//! if the schema cannot be used to validate payloads. The broker refuses to enable payload validation while the subject
+//! has such a schema.
 //!
 //! Absent: the record name strategies, whose subjects belong to no topic.
 
@@ -20,11 +21,12 @@ use chronik_types::{ErrorCode, TopicName};
 use super::{Registry, RegistryCall};
 use crate::coordinator::registry::interface::RegistryRequest;
 
-/// A registry that takes longer does not hold the setting back.
+/// The timeout of the check. If the registry takes longer, the setting is accepted unchecked.
 const CHECK_MAX: Duration = Duration::from_secs(3);
 const INVALID_SCHEMA: u64 = 42201;
 
-/// The context without its dot, and the names of the subjects whose payloads a topic validates.
+/// Returns a topic's schema context without its leading dot, and the subjects against which the topic validates
+/// payloads.
 fn subjects<'a>(topic: &str, config: impl Fn(&str) -> Option<&'a str>) -> (&'a str, Vec<String>) {
     let text = |name| config(name).unwrap_or_default().trim();
     let is_on = |name| is_true(text(name));
@@ -60,8 +62,8 @@ pub(super) fn is_validated(image: &MetadataImage, context: &str, subject: &str) 
 }
 
 impl Registry {
-    /// Fails if a topic with these configurations would validate payloads against a latest version that
-    /// cannot do that. A subject that the caller may not read passes.
+    /// Fails if a topic with this configuration would validate payloads against a subject whose latest version cannot
+    /// be used for that. Subjects that the caller may not read are not checked.
     pub(crate) async fn check_payload_subjects<'a>(
         self: &Arc<Self>,
         caller: Caller<'_>,

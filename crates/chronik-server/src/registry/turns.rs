@@ -1,7 +1,7 @@
 //! Shares the threads and the memory of validation between topics, so that a costly topic slows only itself.
 //!
-//! One topic can take neither all threads nor all memory. A batch gives its thread up after each slice of
-//! time, and threads are handed out in the order of the requests.
+//! A single topic can take neither all threads nor all memory. A batch releases its thread after each time slice, and
+//! threads are granted in the order of the requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use chronik_io::sync::Mutex;
 use chronik_types::TopicId;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Batches that are decoded at once: on the node, and of one topic.
+/// The most batches that are decoded concurrently, on the node and per topic.
 const THREADS: usize = 3;
 const THREADS_PER_TOPIC: usize = 2;
 
@@ -24,11 +24,11 @@ pub(super) struct Turns {
 #[derive(Default)]
 struct Waiting {
     bytes: usize,
-    /// The bytes and the threads of each topic that has such a request.
+    /// For each topic with a waiting request: its waiting bytes, and the semaphore that limits its threads.
     topics: BTreeMap<TopicId, (usize, Arc<Semaphore>)>,
 }
 
-/// Counts a request until it is dropped.
+/// An admitted request, which counts towards the limits until it is dropped.
 pub(super) struct Admitted {
     turns: Arc<Turns>,
     topic: TopicId,
@@ -45,8 +45,8 @@ impl Turns {
         })
     }
 
-    /// `None` unless the topic leaves at least as much free as it takes. Its first request only has to fit,
-    /// and a huge one counts as half of the memory.
+    /// Admits a request, or returns `None` if its topic would then hold more memory than remains free. A topic's first
+    /// request only has to fit. A very large request is counted as half of the memory.
     pub(super) fn admit(
         self: &Arc<Self>,
         topic: TopicId,
@@ -76,7 +76,7 @@ impl Turns {
 }
 
 impl Admitted {
-    /// Waits for a thread, which the request has until the result is dropped.
+    /// Waits for a thread. The request holds the thread until the returned permits are dropped.
     pub(super) async fn turn(&self) -> [SemaphorePermit<'_>; 2] {
         let of_topic = self.threads.acquire().await;
         [of_topic, self.turns.threads.acquire().await]

@@ -5,8 +5,8 @@
 //!                                             └─► second pass: decode payloads, list the bad records
 //! ```
 //! The request waits here, so no later batch of its connection overtakes it. Keeps I14: the second pass has
-//! its own threads and codec memory, and requests that would wait beyond a limit are refused, so that they
-//! leave the memory for requests to other topics.
+//! its own threads and codec memory. Beyond a limit, requests are refused instead of waiting, so that the
+//! request memory stays available to other topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,19 +30,19 @@ use super::turns::{Admitted, Turns};
 use crate::replica::validator::schema_ids::{IDS, RecordPart, SCHEMAS_MAX, SchemaId, UsedSchemas};
 use crate::replica::validator::{Allowance, RecordError, Rejected};
 
-/// Lookups that a node has under way.
+/// The most concurrent lookups on a node.
 const LOOKUPS_MAX: usize = 4;
-/// For how long a batch is checked before others get their turn.
+/// How long a batch is checked before it yields its thread to other batches.
 const SLICE: Duration = Duration::from_millis(20);
 /// After this many refused ids, the other ids of a batch are not looked up.
 const REFUSALS_MAX: usize = 8;
-/// Of a record's error, which can quote the record.
+/// The length limit of a record's error message, which may quote the record.
 const REASON_CHARS_MAX: usize = 500;
 
 const UNREACHABLE: Rejected = Rejected::SchemasUnchecked("the leader of _schemas is not available");
 const BUSY: Rejected = Rejected::SchemasUnchecked("too many requests are waiting for validation");
 
-/// What validation keeps on a node. It has no task, and allocates only as topics use it.
+/// The state of schema validation on a node. It runs no task, and allocates memory only when topics use it.
 pub(super) struct SchemaValidation {
     pub(super) cache: Mutex<SchemaCache>,
     /// Held while the cache's generation is checked.
@@ -70,12 +70,12 @@ impl SchemaValidation {
 pub(crate) struct ValidatedTopic<'a> {
     pub(crate) id: TopicId,
     pub(crate) name: &'a TopicName,
-    /// `None` is the default context.
+    /// The schema context, or `None` for the default context.
     pub(crate) context: &'a Option<Arc<str>>,
 }
 
 impl Registry {
-    /// Returns once every record of the batch has a valid schema.
+    /// Checks that every record of the batch has a valid schema.
     pub(crate) async fn validate_schemas(
         self: &Arc<Self>,
         topic: ValidatedTopic<'_>,
@@ -165,7 +165,7 @@ impl Registry {
 struct Pass {
     batch: Bytes,
     rules: SchemaRules,
-    /// Lacks an id only if it has a refusal.
+    /// The verdict for each id in the batch. An id can be missing only if another id was refused.
     verdicts: BTreeMap<(RecordPart, SchemaId), Resolved>,
     listed_max: usize,
     clock: Clock,
@@ -175,7 +175,7 @@ struct Pass {
 /// What a pass has found so far.
 #[derive(Clone, Default)]
 struct Progress {
-    /// The number of records that it has checked.
+    /// The number of records checked so far.
     checked: usize,
     is_complete: bool,
     listed: Vec<RecordError>,
@@ -212,7 +212,8 @@ impl Pass {
         }
     }
 
-    /// Checks the next records, at least one. A slice lasts long enough to be worth reading the batch again.
+    /// Checks the next records, at least one, for one time slice. Each slice has to decompress the batch again, so it
+    /// lasts at least four times that overhead.
     fn check_slice(
         &self,
         limits: CodecLimits,

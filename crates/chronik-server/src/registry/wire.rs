@@ -1,17 +1,22 @@
 //! The peer messages of the schema registry. They need level 8 of `chronik.version`.
 //!
 //! ```text
-//! request:  version u8, kind u8, then for kind 0 (an HTTP request) the principal with groups; the client's address,
-//!           the method, the path and the query as strings, and the body; kind 1 has nothing more;
-//!           kind 2 (a lookup) has optionally the topic, the context, is-value bool, strategy u8,
-//!           wants-source bool, and the id as a record has it; kind 3, which only nodes that support level 9
-//!           get, has nothing more
-//! response: for kind 0 an outcome u8 (0 served, 1 not the leader, 2 unknown), then if served the
-//!           status u16 and the body; for kind 1 a byte that says whether another registry is running;
-//!           for kind 2 optionally (not from a node that does not lead) the topic id of `_schemas`, the leader
-//!           epoch i32, an offset i64, and a verdict u8: 0 accepted; 1 accepted, with the schema's format, text
-//!           and list of imports (name, text); 2 refused, with the reason; for kind 3 why a record of
-//!           `_schemas` cannot be read, in UTF-8, or nothing
+//! request: version u8, kind u8, then by kind:
+//!   0 HTTP request: the principal with its groups; the client's address, the method, the path and the query as
+//!   strings;
+//!                   the body
+//!   1 group check:  nothing
+//!   2 lookup:       optionally the topic, the context, is-value bool, strategy u8, wants-source bool, and the id as
+//!                   encoded in a record
+//!   3 record check: nothing (sent only to nodes that support level 9)
+//! response, by kind:
+//!   0: outcome u8 (0 served, 1 not the leader, 2 unknown), then if served the status u16 and the body
+//!   1: a byte that says whether another registry is running
+//!   2: optionally (absent if the node is not the leader) the topic id of `_schemas`, the leader epoch i32, an offset
+//!   i64,
+//!      and a verdict u8: 0 accepted; 1 accepted, with the schema's format, text and list of imports (name, text);
+//!      2 refused, with the reason
+//!   3: the reason why a record of `_schemas` cannot be read, in UTF-8, or nothing
 //! ```
 
 use bytes::Bytes;
@@ -29,9 +34,10 @@ use crate::coordinator::registry::interface::{
 };
 
 const VERSION: u8 = 0;
-/// Kind 1: whether the group of another registry has members.
+/// The request of kind 1, which checks whether the group of another registry has members.
 pub(super) const GROUP_CHECK: Bytes = Bytes::from_static(&[VERSION, 1]);
-/// Kind 3: whether the records of a `_schemas` that the registry does not own are readable.
+/// The request of kind 3, which checks that the records of `_schemas` are readable before the registry takes the topic
+/// over.
 pub(super) const RECORD_CHECK: Bytes = Bytes::from_static(&[VERSION, 3]);
 
 /// A request of another node.
@@ -40,7 +46,7 @@ pub(super) enum Call {
     Http(RegistryCall),
     GroupCheck,
     RecordCheck,
-    /// Without an id, only the generation is wanted.
+    /// A lookup of a schema id. `None` requests only the current generation.
     Lookup(Option<SchemaUse>),
 }
 

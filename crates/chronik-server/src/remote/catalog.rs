@@ -1,5 +1,5 @@
-//! Writes the catalog while this node is the controller: in each round in which the metadata has changed, and
-//! sooner for new and deleted topics.
+//! Writes the backup's catalog while this node is the controller. It is written in each backup round in which the
+//! metadata has changed, and sooner if topics were created or deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,35 +21,35 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::context::{Context, Tick};
 use super::jobs::hedged;
 
-/// Of the topics that have objects and are in no catalog.
+/// The most concurrent listings of topics that have objects in the store but are in no catalog.
 const LISTS_AT_ONCE: usize = 16;
-/// Of a topic that no catalog has, whatever names its directory holds.
+/// The most partitions assumed for a topic that is in no catalog, regardless of the names in its directory.
 const PARTITIONS_MAX: i32 = 100_000;
 
-/// What this node knows of one store, in one term as the controller.
+/// The state of the catalog in one store, during one term of this node as the controller.
 struct CatalogWriter {
     store_changes: u64,
     backoff: Backoff,
-    /// The beginning of the last round whose catalog is stored, or that needs none.
+    /// The start time of the last round whose catalog is stored, or that needed no new catalog.
     round: Option<Timestamp>,
     written: Option<Written>,
-    /// The times of deletion in the last catalog, until it is stored. A full store takes none.
+    /// The deletion times of topics in a catalog that is not stored yet, for example because the store is full.
     unrecorded: BTreeMap<TopicId, Timestamp>,
 }
 
-/// The last catalog.
+/// The last catalog that was written.
 struct Written {
     version: Version,
-    /// Of its image.
+    /// The index of the last metadata entry in the catalog's image.
     applied: Option<LogIndex>,
     at: Instant,
     read_back: Instant,
-    /// The ids of its topics.
+    /// The ids of the catalog's topics.
     known: BTreeSet<Uuid>,
     counts: BTreeMap<TopicId, usize>,
 }
 
-/// Runs until it is aborted.
+/// Writes the catalog whenever it is due, until the task is aborted.
 pub(super) async fn run(context: &Context) {
     let mut ticks = context.subscribe();
     let mut writer = CatalogWriter::new(context, 0);
@@ -91,7 +91,7 @@ impl CatalogWriter {
         }
     }
 
-    /// Gives the status and the index what is stored.
+    /// Publishes the state of the stored catalog for the status and the node's index.
     fn report(&self, context: &Context, round: Option<Timestamp>) {
         let newest = self.written.as_ref().map(|written| written.version);
         let mut facts = context.remote.facts.lock();
@@ -137,14 +137,15 @@ impl CatalogWriter {
         Ok(())
     }
 
-    /// Returns false if this node is no longer the controller.
+    /// Writes a new catalog. Returns false if this node is no longer the controller.
     async fn write(&mut self, context: &Context) -> Result<bool, ArchiveError> {
         let archive = &context.archive;
         let node = context.node.clone();
         let versions = hedged(|| archive.versions_with_copies(Folder::Catalog)).await?;
         let mut before = newest(archive, &versions).await?;
         let stored = hedged(|| archive.topics()).await?;
-        // After the reads, so that the image has every topic that they have shown, unless it is gone.
+        // The metadata is confirmed after reading the store, so that the image has every topic found there that has not
+        // been deleted.
         if !node.confirm_metadata().await || !context.is_controller() {
             return Ok(false);
         }
@@ -204,7 +205,7 @@ impl CatalogWriter {
     }
 }
 
-/// The greatest of these catalogs that is not corrupt; an empty one if there is none.
+/// The newest of these catalog versions that is not corrupt, or an empty catalog if there is none.
 async fn newest(archive: &Archive, versions: &BTreeSet<Version>) -> Result<Catalog, ArchiveError> {
     for version in versions.iter().rev() {
         match hedged(|| archive.get(Folder::Catalog, *version)).await {
@@ -243,7 +244,7 @@ pub(super) async fn other_images(
     Ok(images)
 }
 
-/// Whether a late write has left a greater catalog, or objects of a topic that this one lacks.
+/// Whether a delayed write has stored a newer catalog, or objects of a topic that `written` does not list.
 async fn is_superseded(context: &Context, written: &Written) -> Result<bool, ArchiveError> {
     let archive = &context.archive;
     let versions = hedged(|| archive.versions(Folder::Catalog));
@@ -280,7 +281,7 @@ fn describe(image: &MetadataImage, config: &NodeConfig, topic: &TopicImage) -> C
             is_own,
         })
     });
-    // A partition that is being moved has more.
+    // The minimum is used, because a partition that is being reassigned has extra replicas.
     let replicas = topic
         .partitions()
         .map(|(_, partition)| partition.replicas.len())

@@ -1,4 +1,4 @@
-//! What the jobs of a node with a store share.
+//! The state that all backup jobs of a node share.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +20,8 @@ use crate::resources::pace::Pace;
 
 /// The weight of a full chunk in [`Context::chunks`].
 pub(super) const CHUNK_WEIGHT: u32 = 128;
-/// One connection to a bucket is slower than a node, so a node with the memory for it uses several.
+/// The range for the number of concurrent full chunks. One connection to a bucket is slower than a node can write, so a
+/// node with enough memory uses more.
 const FULL_CHUNKS: std::ops::RangeInclusive<u64> = 2..=4;
 const MEMORY_PER_FULL_CHUNK: u64 = 256 << 20;
 const STALLED_FULL_CHUNKS: u32 = 3;
@@ -32,18 +33,19 @@ const SWEEPS: Limits = Limits {
     active: 8,
     stalled: 8,
 };
-/// An object that all topics depend on, and that has not changed, is read back after this many upload intervals.
+/// An unchanged object that all topics depend on is read back and verified after this many upload intervals.
 const READ_BACK_INTERVALS: u32 = 10;
 const READ_BACK_MAX: Duration = Duration::from_secs(3_600);
-/// What a full chunk may take beyond a small request.
+/// The extra time that a full chunk may take, compared with a small request.
 const TRANSFER: Duration = Duration::from_secs(1);
 
-/// One check of the partitions, which also wakes the loops of the node's own objects.
+/// Sent at each check of the partitions, to wake the loops that write the node's and the cluster's objects.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Tick {
-    /// When the present round began.
+    /// The start time of the current backup round.
     pub(super) round: Timestamp,
-    /// How often the store was emptied or replaced. Whatever was known of it is void once this changes.
+    /// How many times the store was emptied or replaced. When this changes, all cached knowledge of the store is
+    /// invalid.
     pub(super) store_changes: u64,
 }
 
@@ -54,15 +56,16 @@ pub(super) struct Context {
     pub(super) settings: UploadSettings,
     pub(super) ticks: watch::Sender<Tick>,
     pub(super) rounds: Mutex<Rounds>,
-    /// For manifests, lists and small chunks, so that none of them waits behind a large chunk.
+    /// The lane for manifests, listings and small chunks, so that these do not wait behind a large chunk.
     pub(super) requests: Lane,
     pub(super) chunks: Lane,
     pub(super) sweeps: Lane,
-    /// Held while a large chunk is read under the throttle, so that such reads leave slots to new records.
+    /// Held while a large chunk of backlog is read under the cold read throttle, so that such reads leave upload slots
+    /// free for new records.
     pub(super) backlog_reads: Semaphore,
     /// Held by the sweep of a partition whose listing is large.
     pub(super) large_sweep: Semaphore,
-    /// `remote.log.manager.copy.max.bytes.per.second`
+    /// Limits the upload rate to `remote.log.manager.copy.max.bytes.per.second`.
     pub(super) pace: Pace,
     pub(super) gate: Mutex<WriteGate>,
 }
@@ -81,7 +84,8 @@ impl Context {
             interval: node.config.upload_interval,
             sizes: sizes.unwrap_or_default(),
         };
-        // The simulation sets the sizes, and must not depend on its machine.
+        // The machine's memory is ignored if the sizes are set, because the simulation sets them and must not depend on
+        // its machine.
         let memory = chronik_io::memory_bytes().filter(|_| sizes.is_none());
         let full = (memory.unwrap_or(0) / MEMORY_PER_FULL_CHUNK)
             .clamp(*FULL_CHUNKS.start(), *FULL_CHUNKS.end());
@@ -107,7 +111,7 @@ impl Context {
         }
     }
 
-    /// What a chunk of this size takes of [`Self::chunks`].
+    /// The weight of a chunk of this size in [`Self::chunks`].
     pub(super) fn weight(&self, bytes: u64) -> u32 {
         let weight = bytes
             .saturating_mul(CHUNK_WEIGHT.into())
@@ -119,12 +123,14 @@ impl Context {
         self.node.env.clock.now()
     }
 
-    /// With a clock that is far behind, a new object would look as if it had left the restore window.
+    /// The wall time for new objects, corrected if the local clock is far behind. Otherwise a new object would appear
+    /// to have left the restore window.
     pub(super) fn wall(&self) -> Timestamp {
         self.node.env.clock.latest_wall()
     }
 
-    /// `None` while nothing may be deleted.
+    /// The start of the restore window, before which objects may be deleted. Returns `None` while nothing may be
+    /// deleted.
     pub(super) fn horizon(&self) -> Option<Horizon> {
         let config = &self.node.config;
         let image = &*self.node.image();
@@ -163,12 +169,13 @@ impl Context {
         Ok(())
     }
 
-    /// When such an object that was written or read now is read back.
+    /// The time of the next read-back for an object that all topics depend on, if it was written or read just now.
     pub(super) fn next_read_back(&self) -> Instant {
         self.now() + (self.settings.interval * READ_BACK_INTERVALS).min(READ_BACK_MAX)
     }
 
-    /// Reads both copies back if that is `due`. If one is damaged, the caller writes a new version.
+    /// Once `due` has passed, reads both copies of an object back. Returns true if either is damaged, so that the
+    /// caller writes a new version.
     pub(super) async fn needs_rewrite<T: Object>(
         &self,
         folder: Folder,
@@ -196,7 +203,7 @@ impl Context {
         self.remote.requests.stored.load(Relaxed)
     }
 
-    /// The node's index should be written again.
+    /// Records that the node's index needs to be written again.
     pub(super) fn on_index_changed(&self) {
         self.rounds.lock().on_changed(self.now());
     }
@@ -206,7 +213,7 @@ impl Context {
     }
 }
 
-/// The ticks for one loop. It misses those that pass while it is busy.
+/// One loop's receiver of ticks. The loop misses the ticks that pass while it is busy.
 pub(super) struct Ticks(watch::Receiver<Tick>);
 
 impl Ticks {

@@ -1,5 +1,5 @@
-//! Checks the store for the evictions that are due, and moves the log starts. Absent: when and how far
-//! (`chronik-remote`: `eviction`), and freeing the segments (`tasks/retention.rs`).
+//! Verifies that records due for eviction are in the store, and then advances the start of the local log. Absent: when
+//! and how far to evict (`chronik-remote`: `eviction`), and freeing the segments (`tasks/retention.rs`).
 
 pub(super) mod pressure;
 
@@ -18,15 +18,15 @@ use super::context::Context;
 use super::jobs::hedged;
 use super::led::{Led, Machines};
 
-/// Of one partition.
+/// The most concurrent requests for one partition.
 const REQUESTS_AT_ONCE: usize = 8;
-/// A smaller log is not worth a manifest, however full the disk is.
+/// A log below this size is not evicted early, however full the disk is, because it is not worth writing a manifest.
 const PRESSURE_BYTES_MIN: u64 = 1 << 20;
 
-/// What the checks of one tick share.
+/// The information about the store that all eviction checks of one tick share.
 struct Store {
     ids: StoreIds,
-    /// The nodes that have written to it.
+    /// The nodes that have written to the store.
     nodes: BTreeSet<NodeId>,
 }
 
@@ -44,7 +44,7 @@ fn replicas(context: &Context, (topic, id): PartitionKey) -> Vec<NodeId> {
         .unwrap_or_default()
 }
 
-/// The check that a partition needs now, if any.
+/// The eviction check that a partition needs now, if any.
 pub(super) fn next_check(
     context: &Context,
     led: &Led,
@@ -59,7 +59,7 @@ pub(super) fn next_check(
     let is_short_of_space = view.log.bytes >= PRESSURE_BYTES_MIN
         && !filling.is_empty()
         && (replicas(context, led.partition_key()).iter()).any(|node| filling.contains(node));
-    // Without a trusted clock no record is too old.
+    // Without a trusted clock, no record is evicted because of its age.
     let evictable =
         (led.partition).evictable(view.trusted_wall.unwrap_or_default(), is_short_of_space);
     let due_end = evictable
@@ -77,7 +77,7 @@ pub(super) fn next_check(
     machines.eviction.next_check(&mut machines.upload, &view)
 }
 
-/// Each partition evicts as soon as its own chunks are found.
+/// Runs the eviction checks concurrently. Each partition evicts as soon as its own chunks are verified.
 pub(super) async fn run(context: &Context, checks: Vec<(Arc<Led>, EvictionCheck)>) {
     let archive = &context.archive;
     let listed = async {
@@ -114,7 +114,8 @@ async fn evict(
     }
 }
 
-/// Records can go if they are in intact chunks in a store that every replica sees.
+/// Verifies the chunks of an eviction. Records may be evicted only if they are in intact chunks, in a store that every
+/// replica uses.
 async fn find_chunks(
     context: &Context,
     led: &Led,
@@ -153,7 +154,7 @@ async fn find_chunks(
         .await)
 }
 
-/// By the store's checksum, or else by reading the chunk within the memory of the uploads.
+/// Verifies a chunk by the store's checksum, or else by reading it, which is charged to the memory for uploads.
 async fn verify(context: &Context, partition_key: PartitionKey, chunk: Entry) -> Finding {
     let archive = &context.archive;
     if context

@@ -1,4 +1,5 @@
-//! Begins a round at once and waits for it: before a topic is deleted, on request, and before the node stops.
+//! Starts a backup round immediately and waits for it. This happens before a topic is deleted, on request, and before
+//! the node stops.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,14 +13,14 @@ use super::Remote;
 use crate::replica::partition::Partition;
 
 const POLL: Duration = Duration::from_millis(100);
-/// A store that has taken no object for this long, and fails, is not waited for.
+/// A flush gives up if the store reports errors and has stored no object for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// A stop waits this long while the store takes objects.
+/// The longest that a shutdown waits for a flush that is making progress.
 const STOP_MAX: Duration = Duration::from_secs(20);
 
-/// Why the store lacks something that this node had at the time of the request.
+/// Why a flush did not store everything that this node had when the flush was requested.
 pub(crate) enum Unflushed {
-    /// It may still get it.
+    /// The flush timed out, but the upload may still complete.
     TimedOut(String),
     Failed(String),
 }
@@ -31,7 +32,7 @@ impl fmt::Display for Unflushed {
     }
 }
 
-/// A partition at the time of the request.
+/// The offsets of a partition at the time when the flush was requested.
 struct Goal {
     partition: Arc<Partition>,
     stable: Offset,
@@ -40,7 +41,7 @@ struct Goal {
 
 struct Flush<'a> {
     remote: &'a Remote,
-    /// `None` stands for all topics, and the groups' offsets.
+    /// The topics to flush, or `None` for all topics and the group offsets.
     topics: Option<&'a BTreeSet<TopicId>>,
     goals: Vec<Goal>,
     began: Timestamp,
@@ -80,7 +81,7 @@ impl<'a> Flush<'a> {
         coverage.is_some_and(|coverage| coverage.is_complete && coverage.end >= offset)
     }
 
-    /// What is still worth waiting for.
+    /// Describes something that the flush still has to wait for, or returns `None` if there is nothing.
     fn outstanding(&mut self) -> Option<String> {
         let mut goals = std::mem::take(&mut self.goals);
         goals.retain(|goal| !self.has(goal, goal.high_watermark));
@@ -105,7 +106,8 @@ impl<'a> Flush<'a> {
         Some(format!("{name} is not in the catalog yet"))
     }
 
-    /// `is_patient` waits also for a store that neither fails nor takes objects.
+    /// Waits until the flush is complete. If `is_patient`, it also waits, up to `limit`, for a store that makes no
+    /// progress but reports no error.
     async fn wait(mut self, limit: Duration, is_patient: bool) -> Result<(), Unflushed> {
         let remote = self.remote;
         let clock = &self.remote.node.env.clock;
@@ -144,7 +146,7 @@ impl<'a> Flush<'a> {
 }
 
 impl Remote {
-    /// Returns once the store has what this node now has of these topics; with `None`, of everything.
+    /// Returns once the store has all records that this node currently has of these topics. `None` flushes everything.
     pub(crate) async fn flush(
         &self,
         topics: Option<&BTreeSet<TopicId>>,
@@ -156,7 +158,7 @@ impl Remote {
         Flush::new(self, topics).wait(limit, true).await
     }
 
-    /// As [`Self::flush`] of everything, but a store that hangs delays the stop only briefly.
+    /// Like [`Self::flush`] of everything, but a store that hangs delays the shutdown only briefly.
     pub(crate) async fn flush_before_stop(&self) {
         if self.facts.lock().started.is_some()
             && let Err(reason) = Flush::new(self, None).wait(STOP_MAX, false).await

@@ -1,24 +1,24 @@
-//! Writes this node's index. Absent: when (`chronik-remote`: `rounds`).
+//! Writes this node's index to the backup. Absent: when to write it (`chronik-remote`: `rounds`).
 
 use chronik_remote::{ArchiveError, Folder, IndexedPartition, NodeIndex, Version};
 use chronik_types::{Instant, LeaderEpoch, PartitionId, Timestamp};
 
 use super::context::Context;
 
-/// The newest snapshots of group offsets, and the partitions.
+/// The two lists in an index: the newest snapshots of group offsets, and the partitions.
 type Lists = (Vec<(PartitionId, Version)>, Vec<IndexedPartition>);
 
 #[derive(Default)]
 struct IndexWriter {
     store_changes: u64,
     newest: Option<Version>,
-    /// The last index with lists of its own.
+    /// The last index that contains its lists, rather than referring to a base index.
     base: Option<(Version, Lists)>,
-    /// When that one is read back.
+    /// When the base index is next read back and verified.
     read_back: Instant,
 }
 
-/// Runs until it is aborted.
+/// Writes the index whenever it is due, until the task is aborted.
 pub(super) async fn run(context: &Context) {
     let mut ticks = context.subscribe();
     let mut writer = IndexWriter::default();
@@ -44,7 +44,7 @@ pub(super) async fn run(context: &Context) {
         led.retain(|led| {
             let indexed = led.lock().upload.indexed(led.partition_key(), sampled);
             partitions.extend(indexed);
-            // One that has a manifest and no time yet is not complete.
+            // An entry with a zero time has a manifest, but its first backup is not complete yet.
             indexed.is_some_and(|entry| entry.covered != Some(Timestamp::default()))
         });
         let written = Box::pin(writer.write(context, sampled, partitions)).await;
@@ -94,11 +94,12 @@ impl IndexWriter {
             Some((base, same)) if *same == lists && archive.has(folder, *base).await? => {
                 index.base = Some(*base);
             }
-            // The sweep relies on this: no index names a base from before another one with lists.
+            // The sweep relies on this: an index refers only to the most recent index with lists, never to an older
+            // one.
             _ => (self.base, (index.groups, index.partitions)) = (None, lists),
         }
         let version = context.next_version(self.newest, LeaderEpoch::new(0));
-        // A write that fails may have stored the object.
+        // The version is recorded first, because a failed write may still have stored the object.
         self.newest = Some(version);
         context.put_twice(folder, version, &index).await?;
         if index.base.is_none() {

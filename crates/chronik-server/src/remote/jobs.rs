@@ -1,4 +1,4 @@
-//! Jobs that run beside the loop that starts them, and end with it.
+//! Jobs that run concurrently with the loop that starts them, and are dropped with it.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const HEDGE_AFTER: Duration = Duration::from_secs(1);
 pub(super) struct Jobs<'a>(FuturesUnordered<BoxFuture<'a, ()>>);
 
 impl<'a> Jobs<'a> {
-    /// The job begins with the next call of [`Self::run_during`].
+    /// Adds a job, which starts running with the next call of [`Self::run_during`].
     pub(super) fn start(&self, job: impl Future<Output = ()> + Send + 'a) {
         self.0.push(Box::pin(job));
     }
@@ -32,7 +32,7 @@ impl<'a> Jobs<'a> {
     }
 }
 
-/// The first response to a request that may be repeated. It is sent at most twice.
+/// Sends an idempotent request, and sends it once more if it is slow. Returns the first response.
 pub(super) async fn hedged<F: Future>(request: impl Fn() -> F) -> F::Output {
     let second = async {
         tokio::time::sleep(HEDGE_AFTER).await;

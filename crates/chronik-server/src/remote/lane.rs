@@ -1,7 +1,7 @@
-//! Limits the work that waits for the store, so that requests that hang do not hold up the others.
+//! Limits concurrent requests to the store, in such a way that hanging requests do not block the others.
 //!
-//! Work gets its slot in the order of arrival. Once its request is overdue, it moves to a second pool and frees the
-//! slot. Both pools are bounded, and so are the memory, the connections and the threads of the requests.
+//! Slots are granted in the order of arrival. An overdue request moves to a second pool and frees its slot. Both pools
+//! are bounded, which also bounds the memory, the connections and the threads of the requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub(super) struct Lane {
     patience: Duration,
 }
 
-/// The sizes of a lane's pools, in the unit of its slots' weights.
+/// The sizes of a lane's two pools, in units of slot weight.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) active: u32,
@@ -28,7 +28,7 @@ pub(super) struct Slot {
 }
 
 impl Lane {
-    /// A request is overdue after `patience`.
+    /// Creates a lane in which a request is overdue after `overdue_after`.
     pub(super) fn new(limits: Limits, patience: Duration) -> Self {
         Self {
             active: Arc::new(Semaphore::new(limits.active as usize)),
@@ -45,32 +45,32 @@ impl Lane {
         }
     }
 
-    /// `weight` is at most the size of either pool.
+    /// Waits for a slot. `weight` must not exceed the size of either pool.
     pub(super) async fn enter(&self, weight: u32) -> Slot {
         let permit = Arc::clone(&self.active).acquire_many_owned(weight).await;
         self.slot(permit.expect("the semaphore is never closed"))
     }
 
-    /// `None` unless a slot is free at once.
+    /// Takes a slot without waiting, or returns `None` if none is free.
     pub(super) fn try_enter(&self, weight: u32) -> Option<Slot> {
         let permit = Arc::clone(&self.active).try_acquire_many_owned(weight);
         permit.ok().map(|permit| self.slot(permit))
     }
 
-    /// Makes requests in a slot of weight 1.
+    /// Runs `requests` in a slot of weight 1.
     pub(super) async fn run<T>(&self, requests: impl Future<Output = T>) -> T {
         self.enter(1).await.hold(requests).await
     }
 }
 
 impl Slot {
-    /// Keeps at most this weight.
+    /// Releases any weight that the slot holds beyond `weight`.
     pub(super) fn shrink_to(&mut self, weight: u32) {
         let spare = self.active.num_permits().saturating_sub(weight as usize);
         drop(self.active.split(spare));
     }
 
-    /// Makes requests, and then frees the slot.
+    /// Runs `requests`, and then frees the slot.
     pub(super) async fn hold<T>(self, requests: impl Future<Output = T>) -> T {
         let mut requests = Box::pin(requests);
         let weight = self.active.num_permits();

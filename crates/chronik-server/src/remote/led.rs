@@ -1,4 +1,5 @@
-//! A partition that this node leads and backs up: its state machines, what they see, and their effects.
+//! A partition that this node leads and backs up. Holds its state machines, builds their input, and applies their
+//! effects.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -16,7 +17,7 @@ use crate::replica::partition::{Partition, Positions};
 
 pub(super) struct Led {
     pub(super) partition: Arc<Partition>,
-    /// The leader epoch since which this node leads without a break.
+    /// The first of the consecutive leader epochs that this node has led.
     pub(super) since: LeaderEpoch,
     is_retired: AtomicBool,
     /// The partition's own lock may be taken under this one.
@@ -30,14 +31,14 @@ pub(super) struct Machines {
 }
 
 impl Led {
-    /// `None` unless this node leads the partition, and backs it up.
+    /// Returns `None` unless this node leads the partition and backs it up.
     pub(super) fn new(context: &Context, partition: Arc<Partition>) -> Option<Self> {
         let since = partition.led_since()?;
         let settings = context.settings;
         let view = view(context, &partition, since)?;
         let machines = Machines {
             upload: Upload::new(settings, &view),
-            // A controller that is cut off still responds for this long.
+            // An isolated controller keeps responding for this long.
             eviction: Eviction::new(settings, LEADER_CONTACT_TIMEOUT),
             sweep: SweepSchedule::new(settings.interval, view.now),
         };
@@ -57,21 +58,22 @@ impl Led {
         self.machines.lock()
     }
 
-    /// Its jobs must not act any more. If the topic opts out and in again, this node has a second upload in the same
-    /// leader epoch, whose chunks they do not know.
+    /// Stops this instance's jobs from acting. If the topic's backup is turned off and on again, this node starts a
+    /// second upload in the same leader epoch, and the old jobs do not know its chunks.
     pub(super) fn retire(&self) {
         self.is_retired.store(true, Relaxed);
     }
 
-    /// `None` if it is retired, another node has led since, or the log is offline.
+    /// The partition's offsets. Returns `None` if this instance is retired, another node has led in the meantime, or
+    /// the log is offline.
     pub(super) fn positions(&self) -> Option<Positions> {
         let positions = self.partition.positions(None).ok()?;
         (self.partition.led_since() == Some(self.since) && !self.is_retired.load(Relaxed))
             .then_some(positions)
     }
 
-    /// Shows the machines the partition as it is now, and carries out the upload's effects. `None` if the partition
-    /// is no longer this node's to back up.
+    /// Calls `change` with the state machines and a current view of the partition, and then applies the upload's
+    /// effects. Returns `None` if this node no longer backs up the partition.
     pub(super) fn update<T>(
         &self,
         context: &Context,
@@ -89,10 +91,11 @@ impl Led {
 }
 
 fn view(context: &Context, partition: &Partition, since: LeaderEpoch) -> Option<PartitionView> {
-    // Before the log: once the topic has its store, the log's start stays.
+    // The tiering state is read before the log's offsets, because the log start stays fixed once the topic has its
+    // store id.
     let tiering = partition.tiering();
     let store = tiering.and_then(|tiering| tiering.store);
-    // Before the positions: a sample has every record that was committed until its time.
+    // The clock is read before the positions, so that the sample has every record that was committed before its time.
     let wall = context.wall();
     let positions = partition.positions(None).ok();
     if partition.led_since() != Some(since) || !partition.is_backed_up() {

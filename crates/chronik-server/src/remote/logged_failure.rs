@@ -1,19 +1,19 @@
-//! Decides when a failure that lasts is logged: at its start, and again when its cause changes.
+//! Decides when a lasting failure is logged: when it starts, and again when its cause changes.
 //!
-//! Without the second rule, a cause that lasts would hide behind an earlier one that has passed.
+//! Without the second rule, a lasting cause would be hidden by an earlier, transient one.
 
 use std::time::Duration;
 
 use chronik_types::Instant;
 
-/// A cause may name an object, and so differ in every attempt.
+/// The minimum interval between two log lines, because a cause may name an object and so differ in every attempt.
 const REPEAT_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
 /// The last logged cause of one kind of failure, and its time, until the failure ends.
 #[derive(Default)]
 pub(super) struct LoggedFailure(Option<(String, Instant)>);
 
-/// What is to be logged.
+/// A change that should be logged.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Failed(String),
@@ -21,7 +21,7 @@ pub(super) enum Change {
 }
 
 impl LoggedFailure {
-    /// Takes the present cause, or `None` if nothing fails.
+    /// Records the current cause of failure, or `None` if nothing fails. Returns the change to log, if any.
     pub(super) fn observe(&mut self, cause: Option<String>, now: Instant) -> Option<Change> {
         let Some(cause) = cause else {
             return self.0.take().map(|_| Change::Recovered);

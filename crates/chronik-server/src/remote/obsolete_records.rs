@@ -1,7 +1,8 @@
-//! Compacts batches of the store before they repair a log that has compacted further.
+//! Compacts batches from the store before they are used to repair a log whose compaction is further ahead.
 //!
-//! Keeps I11: the log may have removed a tombstone or an abort marker, and the records that it applied to must not return.
-//! The store still has all of those markers, so its later batches show which records are obsolete.
+//! Keeps I11: the log may have removed a tombstone or an abort marker, and the records that it deleted or aborted must
+//! not reappear. The store still has those tombstones and markers, so its later batches show which records are
+//! obsolete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +12,15 @@ use chronik_protocol::{
     is_abort_marker, retain, without_records,
 };
 
-/// Which records of some batches are aborted or superseded, as far as [`Self::observe`] has read.
+/// Tracks which records in a set of batches are aborted or superseded, based on the batches passed to
+/// [`Self::observe`].
 pub(super) struct ObsoleteRecords {
     batches: Bytes,
-    /// For each of their keys, the offset of its newest committed record.
+    /// For each key in the batches, the offset of its newest committed record.
     newest: BTreeMap<Vec<u8>, i64>,
-    /// By producer id.
+    /// The open transactions, by producer id.
     open: BTreeMap<i64, Transaction>,
-    /// Base offsets.
+    /// The base offsets of the aborted batches.
     aborted: BTreeSet<i64>,
     end: i64,
 }
@@ -52,7 +54,7 @@ impl ObsoleteRecords {
         })
     }
 
-    /// Takes the log's batches in order, beginning with those to compact.
+    /// Reads the next batches of the log. They must come in order, starting with the batches to compact.
     pub(super) fn observe(&mut self, batches: &Bytes) -> Result<(), BatchError> {
         for (header, batch) in split(batches) {
             let mut own = Transaction::default();
@@ -87,7 +89,7 @@ impl ObsoleteRecords {
         Ok(())
     }
 
-    /// The batches without those records. One that has none left stays as an empty batch.
+    /// Returns the batches without the obsolete records. A batch that loses all its records remains as an empty batch.
     pub(super) fn remove(&self) -> Result<Bytes, BatchError> {
         let mut compacted = Vec::new();
         for (header, batch) in split(&self.batches) {
@@ -127,7 +129,8 @@ mod tests {
 
     use super::*;
 
-    /// One batch for each word: records with its letters as keys, in a transaction after a `+`; or `commit` or `abort`.
+    /// Builds one batch per word. `commit` and `abort` are markers. In any other word each letter is a record's key,
+    /// and a leading `+` makes the batch transactional.
     fn batches(first_offset: i64, words: &str) -> Bytes {
         let (mut all, mut offset) = (Vec::new(), first_offset);
         for word in words.split(' ') {

@@ -1,4 +1,5 @@
-//! Writes the offsets of the groups that this node coordinates, for each shard in which they have changed.
+//! Backs up the committed offsets of the groups that this node coordinates, for each shard (partition of
+//! `__consumer_offsets`) whose offsets have changed.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,18 +15,18 @@ use super::context::Context;
 #[derive(Default)]
 pub(super) struct OffsetsWriter {
     shards: BTreeMap<PartitionId, Arc<Mutex<Shard>>>,
-    /// The beginning of the present round.
+    /// The start time of the current backup round.
     round: Timestamp,
 }
 
 struct Shard {
-    /// The leader epoch of its partition.
+    /// The leader epoch of the shard's partition.
     epoch: LeaderEpoch,
-    /// The beginning of the last round as of which the store has it.
+    /// The start time of the last round for which the store has this shard's offsets.
     round: Option<Timestamp>,
-    /// While its groups cannot be read: the round in which that began, and why.
+    /// While the shard's groups cannot be read: the first round in which that failed, and the error.
     unreadable: Option<(Timestamp, String)>,
-    /// `None` until the store has been read, and after a write that has failed.
+    /// The shard's newest snapshot in the store. `None` until the store has been read, and after a failed write.
     stored: Option<Stored>,
     is_writing: bool,
     backoff: Backoff,
@@ -39,7 +40,7 @@ struct Stored {
     read_back: Instant,
 }
 
-/// The groups of a shard as they were read.
+/// A pending write of the group offsets that were read from one shard.
 pub(super) struct Write {
     id: PartitionId,
     shard: Arc<Mutex<Shard>>,
@@ -84,7 +85,7 @@ impl OffsetsWriter {
         }
     }
 
-    /// Reads the shards that the store does not have as of this round. Makes no request to the store.
+    /// Reads the offsets of the shards that are not stored yet for this round. Makes no request to the store.
     pub(super) async fn read_due(&mut self, context: &Context, round: Timestamp) -> Vec<Write> {
         self.round = round;
         self.follow_coordinators(context);
@@ -121,7 +122,7 @@ impl OffsetsWriter {
                         time: context.wall(),
                     });
                 }
-                // It may be loading, and stays due.
+                // The shard may still be loading. It stays due, so it is read again.
                 Err(code) => {
                     let error =
                         format!("cannot read the groups of {CONSUMER_OFFSETS}-{id} ({code})");
@@ -132,7 +133,7 @@ impl OffsetsWriter {
         writes
     }
 
-    /// Gives the status and the index what is stored.
+    /// Publishes the state of the stored snapshots for the status and the node's index.
     pub(super) fn report(&self, context: &Context) {
         let mut round = Some(self.round);
         let mut error = None;
@@ -171,7 +172,7 @@ impl Write {
         let round = self.round;
         let written = context.requests.run(self.write(context)).await;
         let mut shard = shard.lock();
-        // A write that fails may have stored the object.
+        // After a failure the stored snapshot is unknown, because a failed write may still have stored the object.
         shard.stored = shard.backoff.note(context.now(), written);
         shard.round = shard.stored.map(|_| round).or(shard.round);
         shard.is_writing = false;
@@ -202,7 +203,7 @@ impl Write {
         let previous = before.version;
         let groups = self.groups;
         let mut version = context.next_version(previous, epoch);
-        // The coordinator's state counts even if a recovery has lowered the leader epoch.
+        // The coordinator's state must become the newest version even if a recovery has lowered the leader epoch.
         version.epoch = version
             .epoch
             .max(previous.map_or(0, |previous| previous.epoch));
@@ -231,7 +232,7 @@ async fn newest(context: &Context, folder: Folder) -> Result<Stored, ArchiveErro
             read => digest(&read?.groups),
         },
     };
-    // Its writer may have failed before the second copy.
+    // The snapshot is read back at once, because its writer may have failed before storing the second copy.
     Ok(Stored {
         version,
         digest,

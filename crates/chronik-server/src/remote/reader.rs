@@ -1,8 +1,8 @@
-//! Reads for consumers, from the log or from the store. A read never waits for the store: it starts a load, which
-//! wakes the parked fetches.
+//! Serves consumers' reads from the log or from the store. A read never waits for the store: it starts a background
+//! load, which wakes the parked fetches when it ends.
 //!
-//! Keeps I20: evicted records and their aborted transactions come from one verified chunk, and whatever cannot be
-//! read is a retriable error. Absent: which parts are kept (`chronik-remote`: `cache`).
+//! Keeps I20: evicted records and their aborted transactions come from the same verified chunk, and unreadable records
+//! cause a retriable error. Absent: which parts of chunks stay cached (`chronik-remote`: `cache`).
 
 mod lists;
 mod load;
@@ -42,32 +42,34 @@ const SEARCHES: Limits = Limits {
     stalled: 384,
 };
 
-/// What the partitions of a node share to read evicted records.
+/// The state for reading evicted records, shared by all partitions of a node.
 pub(super) struct Reader {
     cache: Mutex<Cache<Loaded>>,
     lists: Lists,
     loads: Lane,
     searches: Lane,
-    /// Limits the searches of each partition that has one.
+    /// A limit on concurrent searches for each partition that currently has any.
     searching: Mutex<BTreeMap<PartitionKey, Arc<Semaphore>>>,
-    /// `remote.log.manager.fetch.max.bytes.per.second`. Loads also get their memory in the order of its turns.
+    /// Limits the download rate to `remote.log.manager.fetch.max.bytes.per.second`. Loads also reserve their memory in
+    /// the order in which they pass this limiter.
     pub(super) pace: Pace,
     problems: Mutex<ReadProblems>,
 }
 
-/// Verified batches. The first may begin before the part's offset.
+/// The verified batches of a cached part of a chunk. The first batch may begin before the part's offset.
 #[derive(Clone)]
 struct Loaded {
     batches: Bytes,
     index: Arc<ChunkIndex>,
 }
 
-/// What a consumer gets from one partition.
+/// The result of a consumer's read from one partition.
 pub(crate) struct Read {
     pub(crate) records: Records,
-    /// Among the records; empty for `read_uncommitted`.
+    /// The aborted transactions among the records; empty for `read_uncommitted`.
     pub(crate) aborted: Vec<AbortedTransaction>,
-    /// The records are being loaded. A fetch that has others should still wait for them until this time.
+    /// Set while the records are being loaded from the store. A fetch should wait for them until this time, even if it
+    /// has records of other partitions.
     pub(crate) awaited_until: Option<Instant>,
 }
 
@@ -82,7 +84,7 @@ impl Read {
 }
 
 impl Reader {
-    /// `pool` is the memory for records, in bytes.
+    /// Creates a reader with `pool` bytes of memory for cached records.
     pub(super) fn new(pool: u64) -> Self {
         Self {
             cache: Mutex::new(Cache::new(pool)),
@@ -99,7 +101,7 @@ impl Reader {
         self.cache.lock().used()
     }
 
-    /// Why evicted records cannot be read now.
+    /// The reason why evicted records currently cannot be read, if any.
     pub(super) fn error(&self) -> Option<String> {
         match self.problems.lock().first()? {
             (text, 1) => Some(text.to_owned()),
@@ -108,7 +110,8 @@ impl Reader {
     }
 }
 
-/// The batches of a part that a request gets, and whether the part has no more below `upto`.
+/// Selects the batches of a cached part for a request. Also returns whether the part has no further batches below
+/// `upto`.
 fn select(batches: &Bytes, request: ReadRequest, upto: Offset) -> (Bytes, bool) {
     let headers = BatchIter::new(batches).map_while(Result::ok);
     let wanted = headers
@@ -140,7 +143,8 @@ impl Remote {
         let node = &self.node;
         let from = request.from;
         let mut records = partition.read(request, positions, &node.cold_reads).await?;
-        // A copy stays in memory until the client has read it, and a file region does not.
+        // When response memory is scarce, a file region is preferred, because a copy would stay in memory until the
+        // client has read it.
         if !request.is_copied && node.budgets.replies.used() > node.budgets.replies.total() / 2 {
             records = partition.prefer_zero_copy(records, from..positions.end(request.isolation));
         }
@@ -157,8 +161,9 @@ impl Remote {
         })
     }
 
-    /// Serves a read that begins below the log's start. All evicted records are stable. `None` if the log decides,
-    /// perhaps from a later offset on.
+    /// Serves a read that begins below the start of the local log. All evicted records are below the last stable
+    /// offset. Returns `None` if the local log must serve the read, in which case `request.from` may have been
+    /// advanced.
     fn read_evicted(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -186,7 +191,7 @@ impl Remote {
                 },
                 offset: request.from,
             };
-            // The other partitions of a fetch do not wait for one that is known to fail.
+            // The other partitions of a fetch do not wait for a partition whose reads are known to fail.
             let pending = |until: Option<Instant>| {
                 Ok(Some(Read::nothing(
                     until.filter(|_| !self.has_read_problem(partition)),
@@ -223,13 +228,15 @@ impl Remote {
                     last_stable_offset: listed.first_offset,
                 });
                 return Ok(Some(Read {
-                    // A slice would keep the whole part in memory, outside the pool.
+                    // The bytes are copied, because a slice would keep the whole part in memory without counting
+                    // towards the pool.
                     records: Records::Copied(Bytes::copy_from_slice(&batches)),
                     aborted: aborted.collect(),
                     awaited_until: None,
                 }));
             }
-            // The offsets up to there have no records, as after an import of a compacted topic.
+            // There are no records between the requested offset and `upto`, for example after an import of a compacted
+            // topic.
             request.from = upto;
         }
         Ok(None)
@@ -254,7 +261,7 @@ impl Remote {
         }
     }
 
-    /// Raises an alert for an evicted record.
+    /// Reports that the object with an evicted record is missing or corrupt, which raises an alert.
     pub(super) fn note_lost(&self, partition: &Partition, offset: Offset) {
         let problem = ReadProblem {
             offset: offset.max(partition.known_start().unwrap_or_default()),
@@ -265,7 +272,7 @@ impl Remote {
         self.note_problem(partition, problem);
     }
 
-    /// Frees unused parts, and repeats the reads that have failed.
+    /// Frees unused cached parts, and retries the reads that have failed.
     pub(super) fn maintain_reader<'a>(&'a self, jobs: &Jobs<'a>) {
         let reader = &self.reader;
         let now = self.node.env.clock.now();

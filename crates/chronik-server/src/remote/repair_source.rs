@@ -1,8 +1,9 @@
-//! The store as a source for the repair of a log, beside the other replicas (decision 0016).
+//! Repairs a log from the store, as an alternative to the other replicas (decision 0016).
 //!
-//! Keeps I2: batches are returned only if the store and the log have one leader epoch at or behind their end, and so the
-//! same history. Keeps I11: a compacted log gets no value whose tombstone it has removed, unless that is damaged in the store.
-//! Absent: the store's earlier generations, which are histories that an unclean election has ended.
+//! Keeps I2: batches are returned only if the store and the log have the same leader epoch at an offset at or after the
+//! batches' end, which proves that their histories match. Keeps I11: a compacted log never gets back a value whose
+//! tombstone it has removed, unless that tombstone is damaged in the store. Absent: the store's earlier generations,
+//! which are histories that an unclean election has ended.
 
 use std::ops::Range;
 
@@ -18,16 +19,16 @@ use super::obsolete_records::ObsoleteRecords;
 use super::reader::RESPONSE_MAX;
 use crate::replica::partition::Partition;
 
-/// Of one request to the store.
+/// The size of one read request to the store.
 const SPAN_BYTES: u64 = 2 << 20;
 const SCAN_BYTES: usize = 2 << 20;
 
 /// Why the store has returned no batches.
 #[derive(Debug)]
 pub(crate) enum StoreError {
-    /// It does not respond, or refuses the request. It may have the records.
+    /// The store does not respond, or refuses the request. It may still have the records.
     Unavailable(String),
-    /// The object with them is missing or corrupt. Those from this offset on may be intact.
+    /// The object with the records is missing or corrupt. The records from `next` on may be intact.
     Damaged { next: Offset },
 }
 
@@ -38,14 +39,15 @@ pub(crate) struct StoredLog<'a> {
     pub(super) manifest: Manifest,
 }
 
-/// Batches of the store, with the offset and leader epoch of records at or behind their end.
+/// Batches from the store, with the offsets and leader epochs of records at or after their end, to compare with the
+/// log.
 pub(super) struct StoredBatches {
     pub(super) read: LogRead,
     witnesses: Vec<(Offset, LeaderEpoch)>,
 }
 
 impl Remote {
-    /// Whether the store should have a partition.
+    /// Whether this partition is backed up to the store.
     pub(crate) fn backs_up(&self, partition: &Partition) -> bool {
         self.archive().is_some()
             && !partition.topic.is_internal()
@@ -61,7 +63,8 @@ impl Remote {
             return Ok(None);
         };
         match StoredLog::open(archive, partition.key(), partition.store()).await {
-            // The store may have it from before the backup was turned off, but it is not waited for.
+            // The store may still have the partition from before its backup was turned off, but the repair does not
+            // wait for an unavailable store in that case.
             Err(_) if !self.backs_up(partition) => Ok(None),
             opened => opened,
         }
@@ -69,7 +72,8 @@ impl Remote {
 }
 
 impl<'a> StoredLog<'a> {
-    /// Fails for a store that may be the wrong one, as an empty mount point is: it has no id, or not that of a tiered topic.
+    /// Opens a partition in the store. Fails if the store may be the wrong one, such as an empty mount point: that is,
+    /// if it has no id, or not the id that a tiered topic has recorded.
     pub(super) async fn open(
         archive: &'a Archive,
         key: PartitionKey,
@@ -99,7 +103,7 @@ impl<'a> StoredLog<'a> {
         }))
     }
 
-    /// The offsets that it has.
+    /// The range of offsets in the store.
     pub(crate) fn offsets(&self) -> Range<Offset> {
         self.manifest.log_start..self.manifest.end()
     }
@@ -109,7 +113,7 @@ impl<'a> StoredLog<'a> {
         self.manifest.removal
     }
 
-    /// About `bytes_max` from the start of a corrupt range; `None` if the store cannot supply that.
+    /// Reads about `bytes_max` bytes from the start of a corrupt range. Returns `None` if the store cannot supply them.
     pub(crate) async fn read_for(
         &self,
         partition: &Partition,
@@ -126,7 +130,7 @@ impl<'a> StoredLog<'a> {
         }
     }
 
-    /// Removes the records that the store's batches below `cleaned` make obsolete.
+    /// Removes from `read` the records that are made obsolete by the store's batches below `cleaned`.
     async fn compact(&self, read: LogRead, cleaned: Offset) -> Result<LogRead, StoreError> {
         let LogRead {
             mut batches,
@@ -161,7 +165,8 @@ impl<'a> StoredLog<'a> {
         }
     }
 
-    /// The batches as they are stored, if they have the log's history and every tombstone that the log still needs.
+    /// Reads the batches unchanged. Returns `None` unless their history matches the log's and they have every tombstone
+    /// that the log still needs.
     async fn read_matching(
         &self,
         partition: &Partition,
@@ -198,7 +203,8 @@ impl<'a> StoredLog<'a> {
         Ok(None)
     }
 
-    /// The whole batches from the one with the start of `offsets` on, up to a damaged block or about `bytes_max`.
+    /// Reads whole batches, starting with the one that contains the start of `offsets`. Stops at a damaged block or
+    /// after about `bytes_max` bytes.
     pub(super) async fn read(
         &self,
         offsets: Range<Offset>,
@@ -215,7 +221,7 @@ impl<'a> StoredLog<'a> {
         while next < end && batches.len() < bytes_max {
             let (span, span_end) = match self.read_span(next, span_bytes).await {
                 Ok(read) => read,
-                // Single blocks show which ones are intact.
+                // Retry one block at a time, to find out which blocks are intact.
                 Err(StoreError::Damaged { .. }) if span_bytes > 1 => {
                     span_bytes = 1;
                     continue;
@@ -235,7 +241,7 @@ impl<'a> StoredLog<'a> {
         }
         let last = BatchIter::new(&batches).map_while(Result::ok).last();
         let last_end = last.map(|(_, header)| Offset::new(header.next_offset()));
-        // Only the last piece of a repair may end in a gap.
+        // Only the last piece of a repair may end in a gap between batches. Any other piece ends with its last batch.
         let Some(next_offset) = (next == offsets.end).then_some(next).or(last_end) else {
             return Ok(None);
         };
@@ -251,7 +257,8 @@ impl<'a> StoredLog<'a> {
         Ok(Some(StoredBatches { read, witnesses }))
     }
 
-    /// Whether a producer's transaction that is open at this offset was aborted. The store has only finished ones.
+    /// Whether the producer's transaction that is open at this offset was aborted. The store has only completed
+    /// transactions.
     pub(super) async fn is_aborted(
         &self,
         producer: ProducerId,
@@ -267,7 +274,8 @@ impl<'a> StoredLog<'a> {
         Ok(index.aborted().find(producer, offset).is_some())
     }
 
-    /// The batches of some blocks, and the offset at which the next block begins.
+    /// Reads the batches of the blocks starting at `from`, and returns them with the offset at which the next block
+    /// begins.
     async fn read_span(&self, from: Offset, bytes: u64) -> Result<(Bytes, Offset), StoreError> {
         let end = self.manifest.end();
         let chunk = in_time(
@@ -288,7 +296,8 @@ impl<'a> StoredLog<'a> {
     }
 }
 
-/// `next` is the offset behind the records that the request is about.
+/// Runs a request with a timeout. `next` is the offset after the requested records, which is reported if they are
+/// damaged.
 async fn in_time<T>(
     request: impl Future<Output = Result<T, ArchiveError>>,
     next: Offset,

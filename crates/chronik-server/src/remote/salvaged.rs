@@ -1,9 +1,10 @@
-//! Appends to the logs that `chronik log salvage` has cut short what the store still has of them.
+//! Completes the logs that `chronik log salvage` has truncated, by appending the records that the store still has.
 //!
-//! It runs during the start, before any of them can lead, so that no new record gets the offset of an uploaded one. The
-//! start waits for a store that is unavailable. A damaged block of the store becomes an empty batch, so that later records keep
-//! their offsets. It may have had markers, so the transactions that are open before it end there, as the store's index says.
-//! Absent: a log whose history differs from the store's, which stays as it is.
+//! This runs at startup, before any of these logs can lead, so that no new record gets the offset of an uploaded one.
+//! If the store is unavailable, the startup waits. A damaged block of the store becomes an empty batch, so that later
+//! records keep their offsets. That block may have contained transaction markers, so the transactions that are open
+//! before it are ended there, with the outcome from the store's index. Absent: a log whose history differs from the
+//! store's, which is left unchanged.
 
 use std::ops::Range;
 use std::path::Path;
@@ -24,12 +25,12 @@ use futures_util::StreamExt as _;
 use super::repair_source::{StoreError, StoredLog};
 
 const RETRY: Duration = Duration::from_secs(2);
-/// Failures in a row are logged at every so many attempts.
+/// Consecutive failures are logged once per this many attempts.
 const ATTEMPTS_PER_LINE: u32 = 30;
 const LOGS_AT_ONCE: usize = 16;
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Returns once every salvaged log is complete, or an operator has removed their list.
+/// Returns once every salvaged log is complete, or an operator has deleted the file that lists the salvaged logs.
 pub(crate) async fn complete_salvaged_logs(
     env: &Env,
     data_dir: &Path,
@@ -100,7 +101,7 @@ async fn complete(
         return Ok(());
     };
     let (from, upto) = (log.offsets().log_end, stored.offsets().end);
-    // Consumers read a tiered topic's older records from the store.
+    // A tiered topic's older records need not be restored, because consumers read them from the store.
     let lacks_all = log.offsets().log_start == from && !stored.manifest.may_have_evicted;
     let needed_from = if lacks_all {
         former_start.max(stored.offsets().start).min(from)
@@ -146,7 +147,8 @@ async fn complete(
     Ok(())
 }
 
-/// A marker for each transaction that is open at `lost`, the aborts first. One of unknown outcome is aborted.
+/// A marker for each transaction that is open at `lost`, the aborts first. A transaction whose outcome is unknown is
+/// aborted.
 async fn lost_markers(
     stored: &StoredLog<'_>,
     log: &PartitionLog,
@@ -171,8 +173,8 @@ async fn lost_markers(
     Ok(markers)
 }
 
-/// As many of the markers as fit, and an empty batch for the other offsets that are lost. At the store's end they have the
-/// store's leader epoch, so that the upload goes on.
+/// Fills the lost offsets with as many of the markers as fit, and the rest with an empty batch. If the range ends where
+/// the store ends, the batches get the store's leader epoch, so that the upload can continue.
 fn filler(
     stored: &StoredLog<'_>,
     log: &PartitionLog,
@@ -214,15 +216,15 @@ fn last_epoch(stored: &StoredLog<'_>) -> Option<LeaderEpoch> {
         .max()
 }
 
-/// How a log that ends before its backup gets the rest.
+/// How to complete a log that ends before its backup does.
 enum Start {
     Append,
-    /// It begins again at this offset, and the store has all that it had.
+    /// The log is reset to this offset, because the store has all of its records.
     Replace(Offset),
     Diverged,
 }
 
-/// Fails if the store is unavailable.
+/// Decides how to complete a log. Fails if the store is unavailable.
 async fn find_start(
     stored: &StoredLog<'_>,
     log: &PartitionLog,
@@ -252,7 +254,8 @@ async fn find_start(
     if !has_same_history {
         return Ok(Start::Diverged);
     }
-    // The log may have a value whose tombstone the store no longer has. That is the lesser harm if the store is damaged.
+    // The log may have a value whose tombstone the store no longer has, so the log is replaced. If the store is
+    // damaged, keeping that value is the lesser harm.
     if manifest.removal > own.log_end && is_intact(stored, manifest.log_start..own.log_end).await? {
         return Ok(Start::Replace(manifest.log_start));
     }

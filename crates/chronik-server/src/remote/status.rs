@@ -1,6 +1,7 @@
 //! The state of this node's backup, for DescribeOperations, other nodes and `/metrics`.
 //!
-//! A job may wait for the store for a long time, so the status compares its facts with the present.
+//! A job may hang on the store for a long time, so the status compares the jobs' last results with the current time and
+//! offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,42 +17,43 @@ use prometheus_client::metrics::MetricType;
 
 use super::Remote;
 
-/// A backup is behind after two intervals and this long.
+/// A backup counts as behind when it lags by more than two upload intervals plus this margin.
 const BEHIND_MARGIN_MS: i64 = 5_000;
-/// Of each list in a status.
+/// The most names in each list of a status.
 const NAMES_MAX: usize = 1_000;
 
-/// What the loops of the node's own objects have found, for each other and for the status. No other lock is taken
-/// under this one.
+/// The results of the backup's node-level loops, shared between those loops and with the status. No other lock is taken
+/// while this state is locked.
 #[derive(Default)]
 pub(super) struct Facts {
-    /// Since when the task has been running.
+    /// When the backup task started.
     pub(super) started: Option<Timestamp>,
-    /// When it last checked for new partitions.
+    /// When the task last checked for new partitions.
     pub(super) scanned: Option<Timestamp>,
     pub(super) store_id: Option<Uuid>,
-    /// As of this round.
+    /// The ids that were found in the store in this round.
     pub(super) store_ids: StoreIds,
-    /// How often the store was emptied or replaced.
+    /// How many times the store was emptied or replaced.
     pub(super) store_changes: u64,
-    /// How often its uploads have succeeded again after a failure.
+    /// How many times uploads have recovered from a failure.
     pub(super) recoveries: u64,
-    /// Whether this node deletes what has left the restore window.
+    /// Whether this node deletes the objects that have left the restore window.
     pub(super) is_swept: bool,
-    /// Whether the next round begins at once.
+    /// Whether a flush has requested that the next round start immediately.
     pub(super) is_round_requested: bool,
-    /// The horizon of the last mark that it has stored, or that a store which responds keeps refusing.
+    /// The last horizon (the start of the restore window) that this node has recorded in the store, or that a
+    /// responsive store keeps refusing to record.
     pub(super) marked: Option<Timestamp>,
     /// The nodes whose disks are about to be full.
     pub(super) filling: BTreeSet<NodeId>,
-    /// The newest catalog of this term as the controller, and its partition counts.
+    /// The newest catalog written in this node's current term as the controller, and its partition counts.
     pub(super) catalog: Option<Version>,
     pub(super) cataloged: BTreeMap<TopicId, usize>,
-    /// The times of deletion in a catalog that the store has refused.
+    /// The deletion times of topics in a catalog that the store has refused.
     pub(super) unrecorded: BTreeMap<TopicId, Timestamp>,
     /// The newest snapshot of each shard of groups that this node coordinates.
     pub(super) snapshots: BTreeMap<PartitionId, Version>,
-    /// For each loop, the beginning of the last round that it has completed, and why its last attempt has failed.
+    /// For each loop, the start time of its last completed round, and the error of its last attempt.
     pub(super) checked_round: Option<Timestamp>,
     pub(super) store_error: Option<String>,
     pub(super) catalog_round: Option<Timestamp>,
@@ -60,26 +62,26 @@ pub(super) struct Facts {
     pub(super) offsets_error: Option<String>,
     pub(super) indexed_round: Option<Timestamp>,
     pub(super) index_error: Option<String>,
-    /// Why the last two attempts have failed.
+    /// The errors of the horizon mark and of the sweep, each set after two consecutive failures.
     pub(super) mark_error: Option<String>,
     pub(super) sweep_error: Option<String>,
 }
 
 impl Facts {
-    /// The beginning of the last round whose group offsets, catalog and index are stored.
+    /// The start time of the last round whose group offsets, catalog and index are stored.
     pub(super) fn round(&self) -> Option<Timestamp> {
         let written = (self.catalog_round.min(self.offsets_round)).min(self.indexed_round);
         written.min(self.checked_round)
     }
 
-    /// Whether the catalog or the group offsets of a round are on their way.
+    /// Whether the catalog or the group offsets of a round are still being written.
     pub(super) fn is_writing(&self, round: Timestamp) -> bool {
         (self.catalog_round < Some(round) && self.catalog_error.is_none())
             || (self.offsets_round < Some(round) && self.offsets_error.is_none())
     }
 }
 
-/// The first present failure of each kind.
+/// The first current error of each kind.
 pub(super) struct Errors {
     pub(super) upload: Option<String>,
     pub(super) eviction: Option<String>,
@@ -138,7 +140,7 @@ impl Remote {
             })
     }
 
-    /// `None` without `chronik.remote.url`.
+    /// The status of this node's backup, or `None` if `chronik.remote.url` is not set.
     pub(crate) fn status(&self, image: &MetadataImage) -> Option<NodeBackup> {
         let node = &self.node;
         let url = &self.store.as_ref()?.url;
@@ -198,7 +200,8 @@ impl Remote {
         Some(status)
     }
 
-    /// On the controller: the topics that its newest catalog lacks, or has with other partitions.
+    /// The topics that the newest catalog lacks or lists with a different partition count. Empty unless this node is
+    /// the controller.
     pub(super) fn uncataloged<'a>(&self, image: &'a MetadataImage) -> BTreeSet<&'a str> {
         let mut names = BTreeSet::new();
         if self.node.controller.current_leader() == Some(self.node.config.node_id) {
@@ -212,7 +215,8 @@ impl Remote {
         names
     }
 
-    /// Without `chronik.remote.url` it adds only `remote_failing`, and only if topics are tiered.
+    /// Adds the backup's metrics. Without `chronik.remote.url` it adds only `remote_failing`, and only if topics are
+    /// tiered.
     pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
         let image = self.node.image();
         let status = self.status(&image);

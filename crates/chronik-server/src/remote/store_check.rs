@@ -1,4 +1,4 @@
-//! Finds out in each round whether the store was emptied or replaced, or has lost a topic's objects.
+//! Checks in each backup round whether the store was emptied or replaced, or has lost a topic's objects.
 
 use std::time::Duration;
 
@@ -7,10 +7,11 @@ use chronik_remote::{ArchiveError, Backoff, StoreIds};
 use super::context::Context;
 use super::jobs::hedged;
 
-/// Nodes that start together each create an id, so a new one is read again after this time.
+/// Nodes that start together each create a store id, so the ids are read again after this time if they are new to this
+/// node.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 
-/// Runs until it is aborted. Nothing is uploaded before its first success.
+/// Checks the store in each round, until the task is aborted. Nothing is uploaded before the first successful check.
 pub(super) async fn run(context: &Context) {
     let mut ticks = context.subscribe();
     let facts = &context.remote.facts;
@@ -40,17 +41,18 @@ async fn check(context: &Context) -> Result<(), ArchiveError> {
     let (mut ids, topics) = tokio::try_join!(biased; read_ids(), hedged(|| archive.topics()))?;
     let known = remote.facts.lock().store_id;
     if known.is_some_and(|id| ids.check(id).is_ok()) {
-        // An idle partition would not notice that its topic's objects were removed.
+        // This is checked here because an idle partition would not notice that its topic's objects were removed.
         stored.retain(|led| !topics.contains(&led.partition_key().0.get()));
         stored
             .iter()
             .for_each(|led| led.lock().upload.forget_store());
     } else {
-        // With another key for SSE-C, this node's objects would be unreadable beside the others.
+        // Reading the id fails if this node has the wrong SSE-C key, with which it would write objects that the other
+        // nodes cannot read.
         if let Some(id) = ids.least().filter(|_| known.is_none()) {
             hedged(|| archive.read_id(id)).await?;
         }
-        // Tiered partitions stop at once.
+        // Publishing the new ids makes tiered partitions stop uploading at once.
         remote.facts.lock().store_ids = ids;
         tokio::time::sleep(context.settings.interval.min(SETTLE_MAX)).await;
         ids = read_ids().await?;

@@ -1,7 +1,9 @@
-//! On the controller: gives a topic with `remote.storage.enable=true` its store's id, after which it may evict.
+//! Runs on the controller, and marks each topic that has `remote.storage.enable=true` with the id of the store. A topic
+//! may evict records only after that.
 //!
-//! Keeps I20: every partition has a manifest by then, so one without any has lost it. And none is from an earlier
-//! time of tiering, whose records were deleted with its end.
+//! Keeps I20: a topic is marked only when every partition has a manifest, so a missing manifest later means that it was
+//! lost. No manifest may be from an earlier period of tiering, whose evicted records were deleted when tiering was
+//! turned off.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,20 +21,20 @@ use futures_util::future::join_all;
 use super::context::Context;
 use super::jobs::Jobs;
 
-/// Of one topic.
+/// The most concurrent manifest reads for one topic.
 const READS_AT_ONCE: usize = 16;
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 const SUBMIT_TIMEOUT_MS: i32 = 10_000;
 
-/// A topic that waits for its mark.
+/// A tiered topic that has not been marked with the store id yet.
 struct Unmarked {
-    /// How many of its partitions in a row are ready.
+    /// How many consecutive partitions, from the first one, have a suitable manifest.
     ready: usize,
     is_checking: bool,
     backoff: Backoff,
 }
 
-/// Runs until it is aborted. The uploads report a store that fails.
+/// Marks topics until the task is aborted. Store failures are not reported here, because the uploads report them.
 pub(super) async fn run(context: &Context) {
     let mut ticks = context.subscribe();
     let mut jobs = Jobs::default();
@@ -82,7 +84,7 @@ async fn check(context: &Context, id: TopicId, state: Arc<Mutex<Unmarked>>, stor
             .requests
             .run(count_ready(context, topic, ready))
             .await;
-        // The loop has dropped the state if tiering was turned off meanwhile.
+        // If tiering was turned off in the meantime, the loop has dropped its reference to the state.
         if ready == topic.partition_count() && Arc::strong_count(&state) > 1 {
             mark(context, topic, store).await;
         }
@@ -95,11 +97,12 @@ async fn check(context: &Context, id: TopicId, state: Arc<Mutex<Unmarked>>, stor
     state.is_checking = false;
 }
 
-/// How many partitions in a row are ready, after the first `skipped`.
+/// Counts the consecutive partitions that have a suitable manifest, after skipping the first `skipped`.
 async fn count_ready(context: &Context, topic: &TopicImage, skipped: usize) -> usize {
     let ids: Vec<_> = topic.partitions().skip(skipped).map(|(id, _)| id).collect();
     let mut count = 0;
-    // No read is dropped, because the slot stands for them.
+    // All reads of a group are awaited, even after one fails, because the caller's slot must cover every running
+    // request.
     for ids in ids.chunks(READS_AT_ONCE) {
         let reads = ids
             .iter()
@@ -114,9 +117,9 @@ async fn count_ready(context: &Context, topic: &TopicImage, skipped: usize) -> u
     count
 }
 
-/// The next check repeats a change that has failed.
+/// Sets the store id in the topic's configuration. If that fails, the next check tries again.
 async fn mark(context: &Context, topic: &TopicImage, store: Uuid) {
-    // The change names the topic, which may have been deleted and created again meanwhile.
+    // The request identifies the topic by name, and the topic may have been deleted and recreated in the meantime.
     if context.node.image().topic_by_id(topic.id).is_none() {
         return;
     }

@@ -1,7 +1,8 @@
-//! The task of a node with a store: begins the rounds, checks the partitions, and starts the jobs that are due.
+//! The backup task of a node with a store. It starts the backup rounds, checks the partitions, and starts the jobs that
+//! are due.
 //!
-//! Between rounds, a check finds full chunks while they are in the page cache, the partitions of a new leader, and
-//! records to evict. Keeps: its own loop never waits for the store.
+//! The checks between rounds upload full chunks while they are still in the page cache, pick up partitions that this
+//! node has begun to lead, and find records to evict. Keeps: the supervisor's own loop never waits for the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use super::logged_failure::{Change, LoggedFailure};
 use super::offsets::OffsetsWriter;
 use super::{Remote, catalog, eviction, index, store_check, store_marks, sweep, upload};
 
-/// Runs until it is aborted.
+/// Runs all loops of the backup, until the task is aborted.
 pub(crate) async fn run(remote: Arc<Remote>) {
     let node = &remote.node;
     let mut images = node.image.clone();
@@ -80,7 +81,7 @@ async fn supervise(context: &Context) {
             }
             if is_round {
                 let clock = &context.node.env.clock;
-                // The margin is for the clocks of other nodes.
+                // The margin allows for the clock skew of other nodes.
                 if !is_requested || context.node.image().brokers().count() > 1 {
                     jobs.run_during(clock.sleep_until(began + settings.margin()))
                         .await;
@@ -110,7 +111,7 @@ fn follow_settings(context: &Context) {
     context.remote.facts.lock().is_swept = is_swept;
 }
 
-/// Follows the partitions that this node leads.
+/// Updates the set of partitions that this node leads and backs up, and returns it.
 fn follow_leaders(context: &Context) -> Vec<Arc<Led>> {
     let known = context.remote.led.lock().clone();
     let led = context
@@ -123,7 +124,8 @@ fn follow_leaders(context: &Context) -> Vec<Arc<Led>> {
             let is_same =
                 |led: &&Arc<Led>| Arc::ptr_eq(&led.partition, &partition) && led.since == since;
             match known.get(&partition.key()).filter(is_same) {
-                // Two uploads of one leader must not run at the same time, also if the topic opts out and in again.
+                // A running upload keeps its entry, so that one leader never runs two uploads of a partition, even if
+                // the topic's backup is turned off and on again.
                 Some(led) if partition.is_backed_up() || led.lock().upload.is_running() => {
                     Some(Arc::clone(led))
                 }
@@ -169,7 +171,7 @@ fn check_partitions<'a>(context: &'a Context, jobs: &Jobs<'a>, is_round: bool) {
             }
         });
     }
-    // The partitions take turns to test a store that refuses every write.
+    // While the store refuses every write, the partitions take turns to retry.
     refused.sort_by_key(|(failures, _)| *failures);
     for (_, led) in refused {
         if context
@@ -188,7 +190,7 @@ fn check_partitions<'a>(context: &'a Context, jobs: &Jobs<'a>, is_round: bool) {
     context.remote.facts.lock().scanned = Some(scanned);
 }
 
-/// Which failures have been logged, and have not ended yet.
+/// The failures that have been logged and have not ended yet.
 #[derive(Default)]
 struct Reported {
     upload: LoggedFailure,

@@ -1,7 +1,9 @@
-//! Deletes what has left the restore window: each leader in its partitions, the controller everything else.
+//! Deletes the objects that have left the restore window. Each leader sweeps its own partitions, and the controller
+//! sweeps everything else.
 //!
-//! A full store takes neither the horizon's mark nor a catalog, so a node that it refuses deletes without them. Until
-//! they are stored, a restore of what was deleted fails for a missing object, and not for the window.
+//! Before deleting, a node records the horizon (the start of the restore window) in the store as a mark. A full store
+//! accepts neither that mark nor a catalog, so a node whose writes are refused deletes without them. Until they are
+//! stored, restoring deleted data fails with a missing object, instead of with an error about the restore window.
 //!
 //! Absent: when a partition is swept, and what its leader may delete (`chronik-remote`: `sweep/schedule.rs`).
 
@@ -21,27 +23,27 @@ use super::led::Led;
 use crate::metadata::quorum::LEADER_CONTACT_TIMEOUT;
 
 const TOPICS_AT_ONCE: usize = 4;
-/// Of each deleted topic.
+/// The most partitions of one deleted topic that are swept concurrently.
 const PARTITIONS_AT_ONCE: usize = 4;
 
 pub(super) fn log_failure(error: &str) {
     tracing::warn!(event = "remote_sweep_failed", %error, "cannot delete expired objects from the backup; retrying");
 }
 
-/// The horizon by which this node may delete now: its mark is stored, or refused.
+/// The horizon up to which this node may delete now. Its mark has been stored, or the store has refused it.
 pub(super) fn marked_horizon(context: &Context) -> Option<Horizon> {
     let horizon = context.horizon()?;
     let time = context.remote.facts.lock().marked?;
     (time <= horizon.time).then_some(Horizon { time, ..horizon })
 }
 
-/// Work that is done once for each horizon, and at most once in each interval.
+/// Schedules work that is done once for each horizon, and at most once in each upload interval.
 struct PerHorizon {
-    /// The last horizon, and the number of changes of the store until then.
+    /// The last horizon for which the work succeeded, and the store's change count at that time.
     done: Option<(Timestamp, u64)>,
     not_before: Instant,
     backoff: Backoff,
-    /// The number of outages that had ended before the last attempt.
+    /// The number of times that uploads had recovered from a failure, as of the last attempt.
     recoveries: u64,
 }
 
@@ -55,7 +57,7 @@ impl PerHorizon {
         }
     }
 
-    /// Returns whether the work was due, and has succeeded.
+    /// Runs the work if it is due. Returns true if it ran and succeeded.
     async fn run_if_due(
         &mut self,
         context: &Context,
@@ -81,7 +83,8 @@ impl PerHorizon {
     }
 }
 
-/// Stores the marks, and on the controller deletes what belongs to no partition. Runs until it is aborted.
+/// Stores the horizon marks, and on the controller deletes the expired objects that belong to no existing partition.
+/// Runs until it is aborted.
 pub(super) async fn run(context: &Context) {
     tokio::join!(biased; mark(context), sweep_cluster(context));
 }
@@ -135,7 +138,7 @@ async fn sweep_cluster(context: &Context) {
     }
 }
 
-/// One that fails does not stop the others.
+/// Runs all futures, `at_once` at a time, and returns the first error. A failure does not stop the other futures.
 async fn all<F: Future<Output = Result<(), ArchiveError>>>(
     work: Vec<F>,
     at_once: usize,
@@ -156,7 +159,7 @@ async fn delete_topics(
     topics.extend(unrecorded.filter_map(|(id, deleted)| (deleted < horizon.time).then_some(id)));
     topics.sort();
     topics.dedup();
-    // A rollback of the nodes' disks may have brought it back.
+    // Existing topics are skipped, because a rollback of the nodes' disks may have brought a deleted topic back.
     topics.retain(|topic| context.node.image().topic_by_id(*topic).is_none());
     let deletions = topics
         .into_iter()
@@ -194,7 +197,7 @@ async fn turn_if_large<'a>(
     }
 }
 
-/// Sweeps a partition whose schedule has begun a sweep.
+/// Sweeps one partition, after its schedule has marked a sweep as started.
 pub(super) async fn partition(context: &Context, led: Arc<Led>, horizon: Horizon) {
     let end = Box::pin(examine_and_delete(context, &led, horizon)).await;
     let end = end.map_err(|error| error.to_string());
@@ -212,7 +215,7 @@ async fn examine_and_delete(
     let pages = context.sweeps.run(sweep.list_pages(partition_key)).await?;
     let _large = turn_if_large(context, &pages).await;
     let slot = context.sweeps.enter(1).await;
-    // The window may have become longer while it waited.
+    // The restore window may have been extended while the sweep waited for its slot.
     let Some(present) = marked_horizon(context).filter(|present| present.time >= horizon.time)
     else {
         return Ok(SweepEnd::Postponed);
@@ -241,7 +244,7 @@ async fn examine_and_delete(
         SweepDecision::Delete => {}
     }
     if !found.garbage.is_empty() {
-        // A controller that is cut off still responds for this long.
+        // An isolated controller keeps responding for this long, so leadership is confirmed only after this wait.
         node.env
             .clock
             .sleep_until(claimed + LEADER_CONTACT_TIMEOUT)

@@ -1,4 +1,5 @@
-//! Makes the requests of a partition's upload. Absent: which come next (`chronik-remote`: `upload`).
+//! Sends the store requests of a partition's upload. Absent: the choice of the next request (`chronik-remote`:
+//! `upload`).
 
 mod chunks;
 
@@ -17,7 +18,7 @@ use super::jobs::Jobs;
 use super::led::{Led, Machines};
 use crate::replica::partition::Positions;
 
-/// Up to where records are uploaded.
+/// The offset up to which records are uploaded.
 pub(super) fn stable_end(positions: Positions) -> Offset {
     match BrokenVariant::UploadPastLastStableOffset.is_active() {
         true => positions.high_watermark,
@@ -25,7 +26,7 @@ pub(super) fn stable_end(positions: Positions) -> Offset {
     }
 }
 
-/// Starts a job if the upload has a step.
+/// Starts a job if the main upload has a step to run.
 pub(super) fn start_main<'a>(
     context: &'a Context,
     jobs: &Jobs<'a>,
@@ -38,7 +39,7 @@ pub(super) fn start_main<'a>(
     }
 }
 
-/// Starts a job if the upload's replacement has a step.
+/// Starts a job if the upload's replacement track has a step to run.
 pub(super) fn start_replacement<'a>(
     context: &'a Context,
     jobs: &Jobs<'a>,
@@ -60,7 +61,7 @@ fn next_main_step(
     Some((Track::Main, machines.upload.next_step(view, epoch_at)?))
 }
 
-/// Runs steps for as long as each is followed by another. Each waits for its own slot, so partitions take turns.
+/// Runs steps until the upload has no further step. Each step waits for its own slot, so partitions take turns.
 async fn run(context: &Context, led: Arc<Led>, first: (Track, Step)) {
     let led = &*led;
     let mut next = Some(first);
@@ -138,7 +139,8 @@ impl Job<'_> {
         }
     }
 
-    /// Waits for a turn or a slot, unless a deletion needs a manifest first or another node leads.
+    /// Waits for the rate limit or a slot. Fails with `Overtaken` if a deletion needs a manifest first, or if another
+    /// node has become the leader.
     async fn unless_overtaken<T>(self, wait: impl Future<Output = T>) -> Result<T, Failure> {
         let mut wait = pin!(wait);
         loop {
@@ -187,8 +189,8 @@ impl Job<'_> {
         Ok(Outcome::Manifest(Some(stored)))
     }
 
-    /// With a manifest of a later epoch, either this node has not heard of the new leader yet, or the metadata is
-    /// older than the backup.
+    /// Fails if the newest manifest is from a later leader epoch. Then either this node has not learned of the new
+    /// leader yet, or the metadata is older than the backup.
     async fn check_epoch(self, newest: Version) -> Result<(), Failure> {
         let epoch = || self.led.positions().map(|positions| positions.leader_epoch);
         let before = epoch().ok_or(Failure::Overtaken)?;
@@ -224,7 +226,8 @@ impl Job<'_> {
             return Err(Failure::ManifestGone);
         }
         self.led.positions().ok_or(Failure::Overtaken)?;
-        // A restore of a time takes it for the manifest in force from its time on.
+        // The version gets the current time, because a point-in-time restore treats a manifest as valid from its
+        // version's time on.
         let version = Version {
             time: publication.version.time.max(self.context.wall()),
             suffix: self.context.suffix(),

@@ -1,7 +1,7 @@
-//! The only mapping from our failures to Kafka's error codes.
+//! The only mapping from Chronik's errors to Kafka's error codes.
 //!
-//! Every failure has a code by an exhaustive match, none is `NONE`, and a test
-//! prints the whole table. Absent: the code of success.
+//! Exhaustive matches give every error a code, no error maps to `NONE`, and a test prints the whole table. Absent: the
+//! code for success.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -13,7 +13,7 @@ use chronik_types::ErrorCode;
 use crate::replica::partition::{PartitionError, ProduceError};
 use crate::replica::validator::{RecordError, Rejected};
 
-/// A code with, where it helps, words for people.
+/// An error code with an optional message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) code: ErrorCode,
@@ -33,7 +33,7 @@ impl Failure {
     }
 }
 
-/// The code of a partition that does not serve.
+/// The error code for a partition that cannot serve a request.
 pub(crate) fn of_partition(error: &PartitionError) -> ErrorCode {
     match error {
         PartitionError::Unknown => ErrorCode::UnknownTopicOrPartition,
@@ -44,8 +44,9 @@ pub(crate) fn of_partition(error: &PartitionError) -> ErrorCode {
     }
 }
 
-/// Whether it rests on what this node knows of topics and their leaders, where the client may have heard of
-/// something newer. A producer's earlier records may be in the log of a leader that has replaced this node.
+/// Whether an error code may be caused by this node's metadata being older than the client's. That includes
+/// OUT_OF_ORDER_SEQUENCE_NUMBER, because a producer's earlier records may be in the log of a leader that has replaced
+/// this node.
 pub(crate) fn may_be_outdated(code: i16) -> bool {
     let outdated = [
         ErrorCode::UnknownTopicOrPartition,
@@ -57,12 +58,12 @@ pub(crate) fn may_be_outdated(code: i16) -> bool {
     outdated.iter().any(|outdated| outdated.code() == code)
 }
 
-/// The code of an append that did not happen.
+/// The error code for a failed append.
 pub(crate) fn of_produce(error: &ProduceError) -> ErrorCode {
     Failure::from(error).code
 }
 
-/// The code of a failed read.
+/// The error code for a failed read.
 pub(crate) fn of_read(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
@@ -73,7 +74,7 @@ pub(crate) fn of_read(error: &ReadError) -> ErrorCode {
     }
 }
 
-/// The code of a log that could not be changed.
+/// The error code for a failed change to a log.
 pub(crate) fn of_log(error: &LogError) -> ErrorCode {
     match error {
         LogError::Exists(_) | LogError::NameTaken(_) | LogError::CaseConflict(..) => {
@@ -158,7 +159,7 @@ impl From<&Rejected> for Failure {
     }
 }
 
-/// How Kafka sums up what is wrong with the records of a batch.
+/// Summarizes the record errors of a batch in Kafka's wording.
 fn summarize(errors: &[RecordError], total: usize) -> String {
     let first: Vec<String> = errors
         .iter()
@@ -176,7 +177,8 @@ fn summarize(errors: &[RecordError], total: usize) -> String {
 
 fn of_batch(error: &BatchError) -> ErrorCode {
     match error {
-        // Kafka finds no whole batch in a truncated one, and misses exactly one.
+        // Kafka finds no complete batch in truncated data, and so fails its check for exactly one batch with
+        // INVALID_RECORD.
         BatchError::Truncated { .. }
         | BatchError::MoreThanOneBatch { .. }
         | BatchError::OldMagic(_)
@@ -184,7 +186,7 @@ fn of_batch(error: &BatchError) -> ErrorCode {
         | BatchError::BaseSequence { .. }
         | BatchError::Record { .. }
         | BatchError::TrailingBytes(_)
-        // The CRC fits, so a retry, which CORRUPT_MESSAGE would cause, cannot help.
+        // The CRC is correct in these cases, so the retry that CORRUPT_MESSAGE would cause cannot help.
         | BatchError::Codec(_)
         | BatchError::Compression { .. }
         | BatchError::Empty => ErrorCode::InvalidRecord,

@@ -9,12 +9,12 @@
 //! 2                                            how many lines follow
 //! <topic id> <partition> <offset> <epoch>      everything below `offset` is committed; the record
 //! …                                            before it was written in `epoch`
-//! AAAAAAAAAAAAAAAAAAAAAA -1 <checksum> 0       1 + the CRC-32C of the lines between count and this
+//! AAAAAAAAAAAAAAAAAAAAAA -1 <checksum> 0       1 + the CRC-32C of the partition lines
 //! ```
 //!
-//! The checksum has the form of a partition's line, so that earlier releases, which write none, can read the file. No
-//! commit waits for the file: a stale or missing one only gives lower high watermarks. A line is used only if the log
-//! has that record in that epoch, because the log may have been truncated since.
+//! The checksum is formatted like a partition's line, so that earlier releases, which write no checksum, can read the
+//! file. No commit waits for the file, because a stale or missing file only gives lower high watermarks. A line is used
+//! only if the log has the record before `offset` in that epoch, because the log may have been truncated since.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,9 +36,9 @@ use crate::replica::replication::TopicIdPartition;
 
 const FILE: &str = "high-watermarks";
 const VERSION: &str = "1";
-/// No partition has this key.
+/// The key of the checksum line. No real partition has this key.
 const CHECKSUM_KEY: TopicIdPartition = (TopicId::new(Uuid::ZERO), PartitionId::new(-1));
-/// A line has at most 90 bytes: enough for a million partitions.
+/// The size limit of the file. A line has at most 90 bytes, so this is enough for a million partitions.
 const FILE_BYTES_MAX: usize = 128 << 20;
 
 /// A high watermark, and the leader epoch of the record before it.
@@ -52,8 +52,8 @@ pub(crate) struct HighWatermarks {
     interval: Duration,
     /// The entries that were read at startup, until their partitions have taken them.
     before: Mutex<BTreeMap<TopicIdPartition, Known>>,
-    /// Held from reading the high watermarks until the file is written. At shutdown, `keep` may still be writing older
-    /// ones.
+    /// Held from reading the high watermarks until the file is written, because at shutdown `keep` may still be writing
+    /// older values.
     writing: Mutex<()>,
     has_moved: AtomicBool,
     moved: Notify,
@@ -104,7 +104,7 @@ impl HighWatermarks {
         }
     }
 
-    /// A high watermark moved.
+    /// Records that a high watermark has advanced.
     pub(crate) fn on_moved(&self) {
         if !self.has_moved.load(Ordering::Relaxed) && !self.has_moved.swap(true, Ordering::Relaxed)
         {
@@ -118,10 +118,11 @@ impl HighWatermarks {
         loop {
             self.moved.notified().await;
             clock.sleep_until(clock.now() + self.interval).await;
-            // With many partitions it takes milliseconds, which no request should wait for.
+            // The write runs on a blocking thread, because with many partitions it takes milliseconds, which would
+            // delay requests.
             let (this, replicas) = (Arc::clone(&self), Arc::clone(&replicas));
             task::blocking(move || this.write(&replicas)).await;
-            // A failure only leaves an older file.
+            // A failed sync is ignored, because it only leaves an older checkpoint.
             let _ = self.sync().await;
         }
     }
@@ -186,7 +187,7 @@ fn format(known: &BTreeMap<TopicIdPartition, Known>) -> String {
     format!("{VERSION}\n{count}\n{lines}{topic} {partition} {checksum} 0\n")
 }
 
-/// `None` for anything but a whole file of this version.
+/// Parses the checkpoint. Returns `None` unless the file is complete, intact and of this version.
 fn parse(file: &[u8]) -> Option<BTreeMap<TopicIdPartition, Known>> {
     let text = std::str::from_utf8(file).ok()?.strip_suffix('\n')?;
     let (version, rest) = text.split_once('\n')?;

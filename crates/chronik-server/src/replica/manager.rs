@@ -1,15 +1,15 @@
 //! The replica manager: the partitions on this node.
 //!
-//! Creates, leads, follows and deletes partitions as the metadata image says, and passes the journal's durable offsets
-//! to them. Keeps I3: a partition gets a role only after this process has registered. An earlier role may depend on
-//! records that the restart has lost.
+//! Creates, leads, follows and deletes partitions according to the metadata image, and passes the journal's durable
+//! offsets to them. Keeps I3: a partition gets a role only after this process has registered, because a role from
+//! before the restart may depend on records that the restart has lost.
 //!
 //! - `roles`: opens logs, and leads or follows.
 //! - `configs`: applies topic and broker configurations.
 //! - `deletions`: removes deleted, reassigned and damaged logs.
 //! - `markers`: ends transactions.
 //!
-//! Absent: fetching from leaders (`replication`), the wire.
+//! Absent: fetching from leaders (`replication`), and the wire protocol.
 
 mod configs;
 mod deletions;
@@ -162,7 +162,7 @@ impl ReplicaManager {
 
     /// Applies a metadata delta. Called in the order of the metadata log.
     pub(crate) async fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
-        // First, so that no new replica starts at an outdated rate.
+        // The rates are applied first, so that no new replica starts at an outdated rate.
         self.apply_rates(image);
         if image.has_level(ChronikVersion::Maintenance) {
             self.replication.enable_cleanup();
@@ -214,7 +214,7 @@ impl ReplicaManager {
                     .await;
             }
         }
-        // After the roles: producers wait for those, and this waits for the disk.
+        // This comes after the role changes, because it waits for the disk and producers are waiting for the new roles.
         if broker_epoch.is_some() {
             self.give_up_moved(&changed, was_present).await;
         }
@@ -224,7 +224,8 @@ impl ReplicaManager {
             }
         }
         if is_first_of_broker_epoch {
-            // A log's durability may come from a configuration that was since removed, and so is in no delta.
+            // All configurations are applied, because a log's durability may come from a configuration that has since
+            // been removed and so appears in no delta.
             return self.apply_configs(image).await;
         }
         for resource in &delta.configs {

@@ -1,8 +1,8 @@
 //! One partition on this node: its log, its replica state, and the requests that wait for it.
 //!
-//! A struct behind a short lock, not a task. Appends, durable offsets and waiters all change under
-//! that lock, so no wake-up is lost. Keeps I2 and I3 by consulting `chronik-replication` before and
-//! after every append.
+//! A partition is a struct behind a briefly held lock, not a task. Appends, durable offsets and waiters all change
+//! under that lock, so no wake-up is lost. Keeps I2 and I3 by consulting `chronik-replication` before and after every
+//! append.
 //!
 //! - `leader`: serving followers and changing the ISR.
 //! - `follower`: appending and truncating as the leader says.
@@ -17,7 +17,7 @@
 //! - `transactions`: verification guards and markers.
 //! - `watch`: waking parked fetches.
 //!
-//! Absent: which partitions exist (`manager`), and the wire.
+//! Absent: which partitions exist (`manager`), and the wire protocol.
 
 mod catch_up;
 mod cleanup;
@@ -106,11 +106,11 @@ impl fmt::Display for PartitionName<'_> {
 pub(crate) enum PartitionError {
     /// There is no such topic or partition.
     Unknown,
-    /// This node does not lead it.
+    /// This node is not the partition's leader.
     NotLeader(CurrentLeader),
     /// The request names another leader epoch.
     Epoch(EpochRefused, CurrentLeader),
-    /// Its log is damaged or its disk failed.
+    /// The partition's log is damaged or its disk has failed.
     Offline,
 }
 
@@ -124,14 +124,14 @@ impl PartitionError {
     }
 }
 
-/// Why an append did not happen.
+/// Why an append failed.
 #[derive(Debug)]
 pub(crate) enum ProduceError {
     Partition(PartitionError),
     Refused(AppendRefused),
-    /// The topic takes only imported batches.
+    /// The topic is being imported, and accepts only imported batches.
     Importing,
-    /// The topic takes no imported batches.
+    /// The topic is not being imported, and accepts no imported batches.
     NotImporting,
     Log(AppendError),
 }
@@ -147,7 +147,7 @@ impl From<PartitionError> for ProduceError {
 pub(crate) struct Positions {
     /// The log start offset for clients. `None` for a tiered partition whose manifest this node has not read yet.
     pub(crate) start: Option<Offset>,
-    /// Where the log on the disk starts.
+    /// The start offset of the local log.
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
@@ -199,19 +199,19 @@ pub(crate) struct Partition {
     pub(crate) traffic: Arc<TopicTraffic>,
     replication: Arc<Replication>,
     state: Mutex<State>,
-    /// Held while the log is truncated or reset, or changes its durability.
+    /// Held while the log is truncated or reset, or its durability is changed.
     changing: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct State {
     role: Role,
     rules: Arc<ProduceConfig>,
-    /// The topic's durability, while the log could not be switched to it.
+    /// The topic's durability, if switching the log to it has failed so far.
     pending_durability: Option<Durability>,
     next_waiter: u64,
     /// Waiting appends with `acks=1`, by end offset.
     awaiting_sync: BTreeMap<(Offset, u64), Reply>,
-    /// The same with `acks=all`.
+    /// Waiting appends with `acks=all`, by end offset.
     awaiting_commit: BTreeMap<(Offset, u64), Reply>,
     /// Parked fetches by ticket, each with this partition's index in the fetch.
     fetches: BTreeMap<u64, (Arc<FetchWaiter>, usize)>,
@@ -224,7 +224,7 @@ struct State {
     /// The ISR in the latest registration that this node followed.
     followed_isr: Vec<NodeId>,
     throttled: ThrottledReplicas,
-    /// Kept across role changes, because the unsynced records remain too.
+    /// The sync state of the backlog. It is kept across role changes, because the unsynced records remain too.
     backlog_sync: BacklogSync,
     cleanup: cleanup::Cleanup,
     remote: tiering::Remote,
@@ -337,7 +337,7 @@ impl Partition {
 
     /// Becomes the leader, or applies a new registration in the same leader epoch. `unclean_epoch` is the latest epoch
     /// that began with an unclean election. Call [`Self::stop_following`] first. If this node also led the previous
-    /// epoch, its waiting appends keep waiting, because their records are still in the log.
+    /// epoch, pending appends keep waiting, because their records are still in the log.
     pub(crate) fn lead(&self, registration: &Registration, unclean_epoch: Option<LeaderEpoch>) {
         let epoch = registration.leader_epoch;
         let now = self.replication.clock.now();
@@ -376,7 +376,8 @@ impl Partition {
         state.end_epoch(self.key());
         self.log.start_epoch(epoch);
         let offsets = self.log.offsets();
-        // A sole replica in `quorum-memory` is elected uncleanly after every restart, even if it has lost nothing.
+        // A sole replica in `quorum-memory` is elected uncleanly after every restart, even if it has lost nothing, so
+        // no warning is logged for it.
         let is_sole = registration.replicas.len() == 1;
         let may_be_whole = is_sole && self.log.durability() == Durability::QuorumMemory;
         if unclean_epoch == Some(epoch) && !may_be_whole {
@@ -436,8 +437,8 @@ impl Partition {
         Arc::clone(&self.lock().rules)
     }
 
-    /// Stores settings for the next [`Self::lead`] or [`Self::follow`]. Applied earlier, with the old ISR, they could
-    /// commit records that other replicas lack.
+    /// Stores settings for the next [`Self::lead`] or [`Self::follow`]. If they were applied now, with the old ISR, the
+    /// leader could commit records that other replicas lack.
     pub(crate) fn stage_rules(&self, rules: Arc<ProduceConfig>) {
         self.lock().rules = rules;
     }
@@ -483,7 +484,7 @@ impl Partition {
         self.append_from(Origin::ThisCluster, acks, write)
     }
 
-    /// Appends batches of another cluster. The result waits until the whole log is committed.
+    /// Appends batches imported from another cluster. The returned append completes when the whole log is committed.
     pub(crate) fn append_imported(
         &self,
         import: impl FnOnce(LeaderEpoch) -> AppendImported,
@@ -510,7 +511,8 @@ impl Partition {
             (Origin::ThisCluster, false) | (Origin::Import, true) => {}
         }
         if pending_durability == Some(Durability::QuorumFsync) {
-            // The acknowledgement would promise a sync (I1).
+            // The append is refused, because its acknowledgement would promise a sync that the log does not do yet
+            // (I1).
             return Err(ProduceError::Log(AppendError::Busy));
         }
         leader.check_append(acks).map_err(ProduceError::Refused)?;
@@ -569,7 +571,7 @@ impl Partition {
         })
     }
 
-    /// Everything below `end` is durable here.
+    /// Records that all offsets below `end` are durable on this node.
     pub(crate) fn on_durable(&self, end: Offset) {
         let mut state = self.lock();
         match (&state.role, &state.source) {
@@ -638,7 +640,7 @@ fn leader_of(leader: &Leader) -> CurrentLeader {
 }
 
 impl State {
-    /// Asserts what holds after every change of role or offsets. Takes constant time.
+    /// Asserts the invariants that hold after every change of role or offsets. Takes constant time.
     fn check_invariants(&self) {
         assert!(
             self.source.is_none() || matches!(self.role, Role::Follower { .. }),
@@ -705,7 +707,7 @@ impl State {
         self.end_epoch(key);
     }
 
-    /// As [`Self::leave`], but appends keep waiting.
+    /// Ends the current leader epoch like [`Self::leave`], but appends keep waiting.
     fn end_epoch(&mut self, key: TopicIdPartition) {
         self.wake_fetches();
         self.deletions.notify_waiters();

@@ -1,8 +1,8 @@
-//! Which change brings the voters closer to what operators have asked for.
+//! Chooses the next membership change that brings the set of voters closer to the one that operators have requested.
 //!
-//! One node changes at a time, additions first. A change is made only while the voters that it leads to
-//! have a majority that responds. The leader hands its leadership over before it loses its vote, and when
-//! it is in maintenance.
+//! One node is added or removed at a time, additions first. A change is made only if a majority of the resulting voters
+//! is responding. The leader hands over its leadership before it is removed from the voters, and when it is in
+//! maintenance.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,10 +16,11 @@ use super::{BEHIND_MAX, Change};
 /// A member that has been silent for longer does not count towards a majority.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// Chooses among the voters that its argument accepts.
+/// Chooses the next leader among the voters for which the given predicate is true.
 type ChooseSuccessor<'a> = &'a dyn Fn(&dyn Fn(&MemberProgress) -> bool) -> Option<Member>;
 
-/// `is_serving` says whether a member is the directory of an active broker.
+/// Returns the next change of the voters or of the leader, if one is needed. `is_serving` returns whether a member is
+/// the directory of an active broker.
 pub(super) fn next_change(
     quorum: &QuorumState,
     intent: &dyn Fn(NodeId) -> NodeIntent,
@@ -45,7 +46,7 @@ pub(super) fn next_change(
         (current.count() * 2 > voters.len()).then_some(Change::Voters(voters))
     };
     let vote = |member: &Member| intent(member.node_id).vote;
-    // A new directory of a voter takes over that vote instead.
+    // A new directory of an existing voter is not added here, because it takes over that voter's vote instead.
     let is_new = |member: &Member| voters.iter().all(|voter| voter.node_id != member.node_id);
     let mut to_add = members()
         .filter(|m| vote(&m.member) == Some(true) && is_new(&m.member) && is_serving(&m.member))
@@ -79,7 +80,8 @@ mod tests {
     use super::super::tests::{member, quorum};
     use super::*;
 
-    /// Node 1 leads; members are node, whether it votes, whether it responds, and the vote asked for.
+    /// The next change while node 1 leads. Each member is a tuple of its node id, whether it is a voter, whether it
+    /// responds, and whether it is requested to be a voter.
     fn change(members: &[(i32, bool, bool, Option<bool>)], maintenance: i32) -> Option<Change> {
         let rows: Vec<_> = members
             .iter()

@@ -1,4 +1,4 @@
-//! What survivors report before a recovery, and why a recovery is refused.
+//! The reports that surviving members send before a recovery, and the reasons for refusing a recovery.
 //!
 //! ```text
 //! report: member, log position (option: term u64, index u64), leader (option: member)
@@ -17,7 +17,8 @@ use chronik_types::{LogIndex, NodeId};
 pub(super) struct Report {
     pub(super) member: Member,
     pub(super) position: Option<LogPosition>,
-    /// The leader that it has just heard; itself, if a majority has just responded to it.
+    /// The leader with which the member had recent contact. A leader reports itself if a majority has responded to it
+    /// recently.
     pub(super) leader: Option<Member>,
 }
 
@@ -46,7 +47,7 @@ impl Report {
     }
 }
 
-/// Why a recovery changes nothing.
+/// The reason why a recovery was refused or failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Refusal {
     NoMetadata,
@@ -93,10 +94,11 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Whether `me` may continue its log, given the reports of a minority that includes it.
+/// Checks that the recovery may continue from the log of `me`. `reports` are from a minority that includes `me`.
 pub(super) fn check(me: Member, reports: &BTreeMap<Member, Report>) -> Result<(), Refusal> {
     for report in reports.values() {
-        // A surviving leader keeps sending heartbeats without a majority; only its own report counts.
+        // A surviving leader keeps sending heartbeats even without a majority, so only its own report shows whether it
+        // is active.
         let is_active = |leader: &Member| *leader == report.member || !reports.contains_key(leader);
         if let Some(leader) = report.leader.filter(is_active) {
             return Err(Refusal::LeaderAlive {
@@ -114,9 +116,9 @@ pub(super) fn check(me: Member, reports: &BTreeMap<Member, Report>) -> Result<()
     }
 }
 
-/// Whether the error is the response of a running node that does not know the survey.
+/// Whether the error comes from a running node whose version does not support the survey request.
 pub(super) fn is_unknown_request(error: &TransportError) -> bool {
-    // The wording of `chronik.version` 1.
+    // These are the error texts of nodes with `chronik.version` 1.
     let texts = ["does not belong on this connection", "unexpected message"];
     matches!(error, TransportError::Unreachable(why) if texts.iter().any(|text| why.contains(text)))
 }
@@ -134,7 +136,7 @@ mod tests {
         }
     }
 
-    /// Node 1's verdict on the reports of nodes 1 and 2: term, index and leader.
+    /// Runs the check on node 1. The arguments are the reports of nodes 1 and 2, each as term, index and leader.
     fn verdict(reports: [(u64, u64, Option<i32>); 2]) -> Result<(), Refusal> {
         let reports = (1..).zip(reports).map(|(id, (term, index, leader))| {
             let index = LogIndex::new(index);

@@ -1,4 +1,4 @@
-//! A node that leads a partition, and hears of it after its clients.
+//! Tests of a node that has become a partition's leader, but learns of that later than its clients.
 
 use std::pin::pin;
 use std::sync::OnceLock;
@@ -15,7 +15,7 @@ use crate::api::{self, Answer, ConnectionInfo};
 use crate::net::Frame;
 use crate::services::Services;
 
-/// A broker of which there is no more than its registration.
+/// A broker that exists only as a registration.
 const OTHER: NodeId = NodeId::new(2);
 const FIRST: PartitionId = PartitionId::new(0);
 
@@ -53,7 +53,7 @@ async fn set_other(broker: &Broker, broker_epoch: BrokerEpoch, status: WantedSta
     submit(broker, update).await.0
 }
 
-/// The error codes of a request's answer, those of success too.
+/// Sends a request and returns all error codes in the response, including the zeros for success.
 async fn ask<R: Request>(node: Arc<Services>, version: i16, request: R) -> Vec<i16> {
     let frame = encode_request(1, None, version, &request).unwrap();
     let bytes = frame.into_bytes().slice(4..);
@@ -91,8 +91,8 @@ async fn ask<R: Request>(node: Arc<Services>, version: i16, request: R) -> Vec<i
     codes
 }
 
-/// The other broker leads a new topic, and this node takes over. Before it knows that, a client comes
-/// that does, and that names the new leader epoch.
+/// The other broker leads a new topic, and this node takes over. Before this node has applied the change, a client
+/// sends a request with the new leader epoch. The request must succeed.
 async fn serves_who_is_ahead<R: Request>(
     node: &Node,
     other: BrokerEpoch,
@@ -176,7 +176,7 @@ async fn a_new_leader_serves_clients_that_have_heard_of_it_before_itself() {
             name: "listed".into(),
             partitions: vec![m::list_offsets_request::ListOffsetsPartition {
                 current_leader_epoch: epoch,
-                // The earliest.
+                // -2 requests the earliest offset.
                 timestamp: -2,
                 ..Default::default()
             }],

@@ -1,4 +1,5 @@
-//! Which nodes' disks are about to be full, so that tiered partitions evict more than their local retention.
+//! Finds the nodes whose disks are nearly full, so that tiered partitions evict more than their local retention
+//! requires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +13,8 @@ use crate::resources::disk_space::filling_margin;
 
 const POLL: Duration = Duration::from_secs(2);
 const RESPONSE_MAX: Duration = Duration::from_millis(500);
-/// A disk is also filling if it would be full within this time, which is several passes of the eviction.
+/// A disk also counts as filling if it would be full within this many seconds, which is long enough for several
+/// eviction passes.
 const SECONDS_AHEAD: u64 = 20;
 
 #[derive(Default)]
@@ -22,7 +24,7 @@ struct Pressure {
     filling: BTreeSet<NodeId>,
 }
 
-/// Polls the nodes while this one leads a tiered partition. Runs until it is aborted.
+/// Polls the nodes' disk space while this node leads a tiered partition. Runs until it is aborted.
 pub(in crate::remote) async fn run(context: &Context) {
     let node = &context.node;
     let mut ticks = context.subscribe();

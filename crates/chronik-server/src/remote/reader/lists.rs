@@ -1,4 +1,4 @@
-//! The pages and footers that readers have needed lately, and the search for a chunk through them.
+//! Caches the manifest pages and chunk footers that readers have used recently, and finds chunks through them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use chronik_io::sync::Mutex;
 use chronik_remote::{Archive, ArchiveError, ChunkIndex, Entry, Manifest, Page, PartitionKey};
 use chronik_types::Offset;
 
-/// The footers or the pages that are kept, in their stored bytes.
+/// The size limit of each of the two caches, for footers and for pages, measured in stored bytes.
 const LISTS_BYTES: u64 = 1 << 20;
 const PAGE_BYTES: u64 = 4 << 10;
 
@@ -17,7 +17,7 @@ pub(super) struct Lists {
     indexes: Mutex<Recent<ChunkIndex>>,
 }
 
-/// The objects of one partition.
+/// Cached access to the objects of one partition.
 #[derive(Clone, Copy)]
 pub(super) struct Objects<'a> {
     pub(super) archive: &'a Archive,
@@ -45,7 +45,8 @@ impl Objects<'_> {
         Ok(self.lists.indexes.lock().insert(*chunk, index, bytes))
     }
 
-    /// The first chunk that ends after `from` and is wanted. A page is read only if its entry is wanted.
+    /// Finds the first chunk that ends after `from` and matches `is_wanted`. A page is read only if its own entry
+    /// matches.
     pub(super) async fn find_chunk(
         self,
         manifest: &Manifest,
@@ -64,7 +65,7 @@ impl Objects<'_> {
     }
 }
 
-/// The objects that were read last, by their entries.
+/// A cache of the most recently read objects, keyed by their entries.
 struct Recent<T>(VecDeque<(Entry, Arc<T>, u64)>);
 
 impl<T> Default for Recent<T> {

@@ -1,4 +1,5 @@
-//! Loads the parts that readers have asked for, or will ask for next. A load outlives its request.
+//! Loads the parts of chunks that readers have requested, or are expected to request next. A load continues after its
+//! request has ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +17,12 @@ use crate::remote::Remote;
 use crate::replica::partition::Partition;
 use crate::resources::cold_read_throttle::ReadSource;
 
-/// Before a load that has failed is tried again.
+/// The delay before a failed load is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// Of the load that is the next to get memory.
+/// How often the next load in line checks whether memory has become free.
 const POLL: Duration = Duration::from_millis(20);
 
-/// A problem that any other read of the partition would have too.
+/// A problem that would affect any read of the partition.
 pub(super) fn outage(offset: Offset, text: impl ToString) -> ReadProblem {
     ReadProblem {
         offset,
@@ -52,7 +53,8 @@ pub(super) fn not_in_manifest(offset: Offset) -> ReadProblem {
     }
 }
 
-/// With the offset that an operator trims to if the chunk is lost.
+/// A problem with one chunk. Its text names the offset to which an operator should trim the partition if the chunk is
+/// lost.
 pub(super) fn unreadable(offset: Offset, chunk: &Entry, error: &ArchiveError) -> ReadProblem {
     ReadProblem {
         text: format!("the records before offset {}: {error}", chunk.end),
@@ -91,7 +93,7 @@ impl Remote {
         }
     }
 
-    /// `ahead` further parts follow it.
+    /// Starts loading a part in the background, and reads ahead by `ahead` further parts.
     pub(super) fn spawn_load(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -123,7 +125,8 @@ impl Remote {
         partition.wake_fetches();
     }
 
-    /// A slow request is reported, but not given up, because that would not end its thread or its transfer.
+    /// Runs requests to the store, and reports a problem while they are slow. They are not cancelled, because that
+    /// would not stop their thread or their transfer.
     async fn patiently<T>(
         &self,
         partition: &Partition,
@@ -142,7 +145,7 @@ impl Remote {
         }
     }
 
-    /// `None` if the part is not needed, or is read ahead and finds no memory.
+    /// Loads one part. Returns `None` if the part is not needed, or if it is a read-ahead for which no memory is free.
     async fn load(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -180,7 +183,7 @@ impl Remote {
         Ok(Some(Loaded { batches, index }))
     }
 
-    /// Repeats a read that has failed, and drops its records.
+    /// Retries a failed read to test whether it works now, and discards its records.
     pub(super) async fn read_again(
         &self,
         partition: &Partition,
@@ -209,7 +212,7 @@ impl Remote {
         })
     }
 
-    /// The footer of the chunk with an offset; `None` if the manifest says that the offset is deleted.
+    /// The footer of the chunk that contains `from`, or `None` if the manifest shows that the offset is deleted.
     async fn find_index(
         &self,
         partition: &Partition,
@@ -229,8 +232,8 @@ impl Remote {
             .map_err(|error| unreadable(from, &chunk, &error))
     }
 
-    /// Reads the greatest manifest unless it is known, so that readers do not wait for the upload. A problem names
-    /// `offset`.
+    /// Returns the newest manifest. If it is not known yet, it is read from the store, so that readers do not wait for
+    /// the upload to read it. A failure is reported for `offset`.
     pub(super) async fn load_manifest(
         &self,
         partition: &Partition,
@@ -252,7 +255,8 @@ impl Remote {
             }
             newest => newest.ok().flatten(),
         };
-        // Without one, no record counts as deleted and none can be read. The upload reports that, and replaces it.
+        // Without a readable manifest, no record counts as deleted and none can be read. The upload reports this and
+        // writes a new manifest.
         let newest = newest.unwrap_or_else(|| Manifest {
             may_have_evicted: true,
             ..Manifest::default()

@@ -14,7 +14,7 @@ use crate::remote::Remote;
 use crate::replica::error_code::{of_partition, of_read};
 use crate::replica::partition::{Partition, Positions, TimeQuery};
 
-/// The searches of one partition that make requests at a time.
+/// The most searches of one partition that may send requests concurrently.
 const PARTITION_SEARCHES_MAX: usize = 4;
 
 /// A record's offset, timestamp and leader epoch.
@@ -39,8 +39,8 @@ impl Search {
 }
 
 impl Remote {
-    /// Runs requests on a task of their own, which keeps its turn for as long as the store hangs. A problem that they
-    /// do not name is one of `offset`.
+    /// Runs requests to the store in a separate task, which holds its permit for as long as the store hangs. A timeout
+    /// or a failure of the task is reported for `offset`.
     async fn ask_store<T: Send + 'static>(
         &self,
         partition: &Partition,
@@ -74,7 +74,7 @@ impl Remote {
         Ok(found)
     }
 
-    /// The greatest manifest of a topic that has a store.
+    /// The newest manifest of a tiered partition, read from the store if necessary.
     pub(crate) async fn await_manifest(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -107,7 +107,7 @@ impl Remote {
         positions.start.ok_or(ErrorCode::NotLeaderOrFollower)
     }
 
-    /// As [`Partition::find_by_time`], among the evicted records too.
+    /// Like [`Partition::find_by_time`], but also searches the evicted records.
     pub(crate) async fn search(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -117,7 +117,8 @@ impl Remote {
     ) -> Result<Option<Found>, ErrorCode> {
         let local = partition.find_by_time(query, end).await;
         let local = local.map_err(|error| of_read(&error))?;
-        // Read after the local search, so it is beyond whatever was evicted meanwhile.
+        // The log start is read after the local search, so that records evicted in the meantime are searched in the
+        // store.
         let positions = partition
             .positions(None)
             .map_err(|error| of_partition(&error))?;

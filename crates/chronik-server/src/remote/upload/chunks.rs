@@ -18,18 +18,19 @@ use crate::resources::cold_read_throttle::ReadSource;
 const READS_PER_CHUNK: u64 = 16;
 /// A chunk of at most this weight counts as a small request.
 const SMALL_WEIGHT: u32 = 2;
-/// The full chunks of one partition that are on their way at a time.
+/// The most full chunks of one partition that are uploaded concurrently.
 const CHUNKS_AT_ONCE: usize = 4;
-/// Under a rate limit a chunk has this many seconds' worth; only one while other partitions wait.
+/// Under a rate limit, a chunk holds this many seconds' worth of bytes, or one second's worth while other partitions
+/// wait.
 const PACED_SECONDS: u64 = 8;
 
-/// The slot of one chunk, and its turn to read old records.
+/// The upload slot of one chunk, and its permit to read backlog records.
 struct Permits<'a> {
     slot: Slot,
     _backlog: Option<SemaphorePermit<'a>>,
 }
 
-/// A chunk that is read, and the offset after its batches.
+/// A chunk that has been read from the log, and the offset after its batches.
 struct Read {
     chunk: ChunkBuilder,
     position: Offset,
@@ -40,9 +41,9 @@ struct Read {
 struct Source<'a> {
     job: Job<'a>,
     positions: Positions,
-    /// Of the next chunk. `upto` is set.
+    /// The plan of the next chunk. Its `upto` is always set.
     plan: ChunkPlan,
-    /// For the first chunk. Further ones are read only while slots are free.
+    /// The permits for the first chunk. Further chunks are read only if a slot is free immediately.
     permits: Option<Permits<'a>>,
     further: usize,
 }
@@ -77,12 +78,12 @@ impl<'a> Job<'a> {
         })
     }
 
-    /// The rate that the partition's uploads share, if it is tiered.
+    /// The upload rate limit that applies to this partition. Only tiered partitions have one.
     fn rate(self) -> Option<u64> {
         (self.context.pace.rate()).filter(|_| self.led.partition.tiering().is_some())
     }
 
-    /// About the size of the records that a plan covers.
+    /// The approximate size of the records that a plan covers.
     fn pending_bytes(self, plan: &ChunkPlan) -> u64 {
         let partition = &self.led.partition;
         let upto = plan.upto.unwrap_or_else(|| partition.high_watermark());
@@ -106,7 +107,7 @@ impl<'a> Job<'a> {
             .rate()
             .map_or(u64::MAX, |rate| rate.saturating_mul(seconds));
         plan.chunk_bytes = plan.chunk_bytes.min(paced.max(self.bytes_of(1)));
-        // The next turn need not wait for the read.
+        // An estimate is charged now, so that the next partition need not wait for this read.
         let estimate = self.pending_bytes(&plan).min(plan.chunk_bytes);
         pace.spend(context.now(), estimate);
         drop(turn);
@@ -128,7 +129,7 @@ impl<'a> Job<'a> {
         count: usize,
     ) -> Result<StoredChunks, Failure> {
         let context = self.context;
-        // The log may grow until the slot is free.
+        // The size is doubled, because the log may grow while the job waits for a slot.
         let expected = self.pending_bytes(&plan).saturating_mul(2);
         plan.chunk_bytes = plan
             .chunk_bytes
@@ -165,7 +166,7 @@ impl<'a> Job<'a> {
                     stored.chunks.extend(chunk);
                     stored.position = position;
                 }
-                // The next step meets the failure again if it lasts.
+                // Keep the chunks that are already stored. If the failure persists, the next step runs into it again.
                 Err(_) if !stored.chunks.is_empty() => break,
                 Err(failure) => return Err(failure),
             }
@@ -190,7 +191,8 @@ impl<'a> Job<'a> {
 
     async fn put_chunk(self, mut chunk: ChunkBuilder) -> Result<Entry, Failure> {
         chunk.is_tiered = self.led.partition.tiering().is_some();
-        // Once another node leads, the log may have been truncated during the read.
+        // Check the leadership again, because the log may have been truncated during the read if another node now
+        // leads.
         self.led.positions().ok_or(Failure::Overtaken)?;
         self.protect(chunk.suffix());
         let put = self
@@ -201,13 +203,14 @@ impl<'a> Job<'a> {
             .map_err(|error| Failure::Refused(error.to_string()))
     }
 
-    /// The batches come from the store, because compaction may have changed the log since.
+    /// Merges consecutive chunks into one. The batches are read from the store, because compaction may have changed the
+    /// log since they were uploaded.
     pub(super) async fn merge(self, run: Vec<Entry>, start: Offset) -> Result<Outcome, Failure> {
         let context = self.context;
         let pace = &self.context.pace;
         let bytes = run.iter().map(|chunk| chunk.bytes).sum();
         if self.rate().is_some() {
-            // Under a rate limit, new records come first.
+            // Under a rate limit, uploads of new records have priority over merges.
             if pace.has_waiters() {
                 return Err(Failure::Overtaken);
             }

@@ -1,4 +1,4 @@
-//! Gives logs and partitions what configurations say of them.
+//! Applies topic and broker configurations to logs and partitions.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,8 +14,7 @@ use crate::replica::partition::Partition;
 use crate::replica::replication::throttle::{ThrottleLists, ThrottledReplicas};
 
 impl ReplicaManager {
-    /// What a broker's configurations say counts for its logs, and for what topics do not say
-    /// themselves.
+    /// Applies the broker's configuration to log maintenance and to all topics, for which it supplies the defaults.
     pub(crate) async fn apply_configs(&self, image: &MetadataImage) {
         self.has_pending_durability.store(false, Ordering::Relaxed);
         let config = &*self.config;
@@ -35,7 +34,7 @@ impl ReplicaManager {
         replication.throttles.configure(now, rates, may_grant);
     }
 
-    /// What is set for a topic, or else for its brokers, counts for its partitions.
+    /// Applies a topic's configuration, with the broker's defaults, to the topic's partitions.
     pub(super) async fn apply_config(&self, image: &MetadataImage, topic: &TopicImage) {
         let config = log_config(image, &self.config, &topic.name);
         let class = image.durability(&topic.name);
@@ -51,21 +50,22 @@ impl ReplicaManager {
             let rules = produce_rules(image, &self.config, topic, id);
             partition.set_rules(Arc::new(rules), told.leader_epoch);
             if partition.log.durability() == class {
-                // Only now that its leader commits by that class.
+                // The pending durability is cleared only now that the leader commits with the new durability.
                 partition.set_pending_durability(None);
             }
-            // By another class others may be in sync.
+            // A change of durability can change which followers are in sync.
             partition.check_followers();
         }
     }
 
-    /// Whether a log could not be given its class, as on a full disk: [`Self::apply_configs`] tries again.
+    /// Whether a log's durability could not be changed, for example on a full disk. [`Self::apply_configs`] tries
+    /// again.
     pub(crate) fn has_pending_durability(&self) -> bool {
         self.has_pending_durability.load(Ordering::Relaxed)
     }
 
-    /// Returns once what was written under the old class is durable, so that the first acknowledgement
-    /// under a stronger one tells the truth.
+    /// Changes a partition's durability. Returns once the records written under the old durability are durable, so that
+    /// the first acknowledgement under a stronger durability is true.
     async fn apply_durability(&self, held: &Partition, class: Durability) {
         if held.log.durability() == class || held.log.is_offline() {
             return;

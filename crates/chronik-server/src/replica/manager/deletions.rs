@@ -1,5 +1,4 @@
-//! Takes partitions and their logs away: of deleted topics, those that other nodes have now, and what is
-//! left of damaged ones.
+//! Removes partitions and their logs: those of deleted topics, those reassigned to other nodes, and damaged logs.
 
 use std::sync::Arc;
 
@@ -16,7 +15,7 @@ const REASSIGNED: &str =
     "the partition was reassigned to nodes that may lack records of this replica";
 
 impl ReplicaManager {
-    /// A deleted topic's partitions serve no more. Returns them: their logs are still there.
+    /// Stops the partitions of a deleted topic. Returns their keys, so that the caller can delete their logs.
     pub(super) fn retire_topic(&self, topic: TopicId) -> Vec<TopicIdPartition> {
         self.unopened_mut().retain(|(id, _)| *id != topic);
         self.traffic.forget(topic);
@@ -35,9 +34,9 @@ impl ReplicaManager {
         keys
     }
 
-    /// Deletes logs of topics that are no longer in the metadata: they were deleted while this
-    /// node was away. To be called with the first image that has this process, which is newer than any
-    /// log, and before its partitions are opened: one of them may need a stray's name.
+    /// Deletes the logs of topics that are no longer in the metadata, because they were deleted while this node was
+    /// down. Call it with the first image that has this process's registration, which is newer than any log. Call it
+    /// before opening the partitions, because one of them may need the directory name of a stray log.
     pub(super) async fn delete_strays(&self, image: &MetadataImage) {
         let mut logs = self.logs.all();
         logs.retain(|log| {
@@ -45,7 +44,8 @@ impl ReplicaManager {
             topic.is_none_or(|topic| topic.partition(log.key().partition).is_none())
         });
         if image.brokers().nth(1).is_none() {
-            // Nothing was deleted in this node's absence, so its metadata may be an older copy.
+            // On a single node nothing can be deleted while the node is down, so the metadata may be an older copy, and
+            // the logs are kept.
             return self
                 .set_aside(
                     logs,
@@ -60,11 +60,11 @@ impl ReplicaManager {
         self.delete_logs(strays).await;
     }
 
-    /// Those of the partitions that only other nodes have now serve no more, and their logs go. What the
-    /// others may lack is set aside: a log that is damaged, one that has what its leader lacked, and,
-    /// as in Kafka, whatever moved away while this node was down or fenced. To be called only once the
-    /// metadata has this process: what it said before may not be so any more, and who has the partition
-    /// again needs its log.
+    /// Stops the partitions that were reassigned to other nodes, and deletes their logs. A log is kept as a stray
+    /// directory instead if the other nodes may lack its records: if it is damaged, if it has committed records that
+    /// its leader lacks, or, as in Kafka, if it was reassigned while this node was down or fenced. Call it only once
+    /// the metadata has this process's registration, because older metadata may be outdated, and a partition that was
+    /// assigned back to this node needs its log.
     pub(super) async fn give_up_moved(
         &self,
         partitions: &[(&TopicImage, PartitionId)],
@@ -79,7 +79,8 @@ impl ReplicaManager {
             let is_ahead = self.get(topic.id, *id).is_ok_and(|held| held.is_ahead());
             self.unopened_mut().remove(&key);
             self.retire_partition(key);
-            // None of those that are kept is being cut: its files must not be missing then.
+            // A log must not be renamed during a truncation, which fails without its files. None of the logs kept here
+            // is being truncated.
             match self.logs.get(topic.id, *id) {
                 Some(log) if !was_present || is_ahead || log.is_offline() => kept.push(log),
                 Some(log) => whole_elsewhere.push(log),
@@ -97,7 +98,8 @@ impl ReplicaManager {
         self.delete_logs(keys).await;
     }
 
-    /// Keeps logs for people to look at, where nobody looks for them. Together, as they are deleted.
+    /// Renames logs to stray directories, which the node ignores and operators can inspect. The logs are renamed
+    /// concurrently, as in [`Self::delete_logs`].
     async fn set_aside(&self, logs: Vec<Arc<PartitionLog>>, reason: &'static str) {
         let mut kept = tokio::task::JoinSet::new();
         for log in logs {
@@ -122,8 +124,9 @@ impl ReplicaManager {
         while kept.join_next().await.is_some() {}
     }
 
-    /// What is left of a damaged log goes, so that the partition is copied anew. Where the partition has
-    /// come back to this node, it is set aside: it is of an earlier time, and others may lack it.
+    /// Deletes a damaged log, so that the partition is replicated again. If the partition is being assigned back to
+    /// this node, the log is kept as a stray directory instead, because it is from an earlier assignment and other
+    /// replicas may lack its records. The same applies after an unclean election.
     pub(super) async fn forget_damaged(
         &self,
         key: TopicIdPartition,
@@ -149,7 +152,7 @@ impl ReplicaManager {
         }
     }
 
-    /// Deletes logs together, so that they share the journal's windows.
+    /// Deletes logs concurrently, so that the deletions share the journal's group commits.
     pub(super) async fn delete_logs(&self, keys: Vec<TopicIdPartition>) {
         let mut deletions = tokio::task::JoinSet::new();
         for (topic, partition) in keys {

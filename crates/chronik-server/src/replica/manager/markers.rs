@@ -59,13 +59,13 @@ impl ReplicaManager {
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let partition = match self.get(topic.id, named.partition) {
             Ok(partition) => partition,
-            // It exists, so other nodes have it.
+            // The partition exists, so its replicas are on other nodes.
             Err(PartitionError::Unknown) => return Err(ErrorCode::NotLeaderOrFollower),
             Err(error) => return Err(of_partition(&error)),
         };
         match partition.append_marker(marker) {
             Ok(append) => Ok(append.committed),
-            // It has refused the transaction's records, so there is nothing to end.
+            // An importing topic has refused the transaction's records, so there is no transaction to end.
             Err(ProduceError::Importing) if !marker.producer_id.is_imported() => Ok(None),
             Err(error) => Err(of_produce(&error)),
         }

@@ -43,7 +43,7 @@ impl ReplicaManager {
         };
         partition.set_throttled(ThrottledReplicas::of(image, topic, lists, id));
         if let Some(broker_epoch) = broker_epoch {
-            // A log that cannot be read now is checked again at its next change of role.
+            // The error is ignored, because a log that cannot be read now is checked again at its next change of role.
             let _ = partition.log.reject_later_epoch(state.leader_epoch);
             if state.leader == Some(self.node) {
                 partition.stop_following().await;
@@ -64,7 +64,8 @@ impl ReplicaManager {
         self.unopened_mut().remove(&key);
         let before = self.partitions.write().insert(key, Arc::clone(&partition));
         if before.is_none() {
-            // The journal's callbacks could not find the partition until now.
+            // Apply the durable offset now, because the journal's callbacks could not find the partition before it was
+            // inserted.
             partition.on_durable(partition.log.offsets().durable_end);
         }
     }

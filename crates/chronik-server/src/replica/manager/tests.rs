@@ -1,4 +1,4 @@
-//! A manager with real logs, told of changes one by one.
+//! Tests of a replica manager with real logs, to which metadata changes are applied one by one.
 
 mod copying;
 mod kept;
@@ -40,7 +40,7 @@ async fn manager(dir: &std::path::Path) -> Arc<ReplicaManager> {
     testing::replica_manager(NODE, &testing::env(), dir).await
 }
 
-/// Applies one decision to both.
+/// Applies metadata records to the image, and the resulting delta to the manager.
 async fn decide(manager: &ReplicaManager, image: &mut MetadataImage, records: Vec<MetadataRecord>) {
     let before = image.clone();
     testing::apply(image, records);
@@ -57,7 +57,7 @@ async fn a_partition_whose_log_cannot_be_opened_is_offline_until_the_stray_of_it
         TopicId::new(Uuid::from_bytes([1; 16])),
         TopicId::new(Uuid::from_bytes([2; 16])),
     );
-    // A log of an earlier topic of the name of which no change tells any more.
+    // A stray log of an earlier topic with the same name, which no metadata record mentions.
     let key = PartitionKey {
         topic: name.clone(),
         topic_id: other,
@@ -139,14 +139,14 @@ async fn what_moved_away_is_set_aside_by_a_new_process_and_deleted_by_one_that_w
     assert_eq!((end(), set_aside()), (None, 1));
 }
 
-/// How many logs were set aside in a data directory.
+/// The number of stray directories in a data directory.
 fn set_aside(dir: &std::path::Path) -> usize {
     let entries = std::fs::read_dir(dir).unwrap();
     let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
     names.filter(|name| name.ends_with("-stray")).count()
 }
 
-/// This node leads a partition in an epoch, and nobody else has it.
+/// A record that makes this node the leader in `epoch` and the only replica.
 fn led_alone((topic, partition): TopicIdPartition, epoch: i32) -> MetadataRecord {
     MetadataRecord::PartitionChanged {
         topic,
@@ -163,7 +163,7 @@ fn led_alone((topic, partition): TopicIdPartition, epoch: i32) -> MetadataRecord
 
 #[tokio::test]
 async fn who_leads_on_in_the_next_epoch_answers_the_writes_of_the_one_before() {
-    // After two epochs, another node may have led in between.
+    // If the epoch advances by two, another node may have led in between.
     for (epoch, outcome) in [(1, Ok(())), (2, Err(LeadershipLost))] {
         let dir = tempfile::tempdir().unwrap();
         let manager = manager(dir.path()).await;
@@ -186,7 +186,7 @@ fn min_isr(topic: &TopicName, value: &str) -> MetadataRecord {
     }
 }
 
-/// Led here, with so many states before it.
+/// A record that makes this node the leader, with the given ISR, ELR and partition epoch.
 fn led_with(
     key: TopicIdPartition,
     isr: Vec<NodeId>,
@@ -208,7 +208,8 @@ fn led_with(
     }
 }
 
-/// A leader that is alone with a record that two have to have, and who waits for that.
+/// A leader that is alone in the ISR with `min.insync.replicas=2`, and the receiver of its uncommitted `acks=all`
+/// write.
 async fn lone_leader(
     manager: &ReplicaManager,
     image: &mut MetadataImage,
@@ -231,7 +232,7 @@ async fn who_leads_no_more_commits_nothing_by_rules_that_came_later() {
     let manager = manager(dir.path()).await;
     let mut image = MetadataImage::default();
     let (led, committed) = lone_leader(&manager, &mut image).await;
-    // It hears of both at once.
+    // The manager gets both changes in one delta.
     let changed = led_by_other(led.key(), None);
     let lowered = min_isr(&led.topic, "1");
     decide(&manager, &mut image, vec![lowered, changed]).await;
@@ -291,7 +292,7 @@ fn broker(node: NodeId) -> MetadataRecord {
     MetadataRecord::BrokerRegistered(testing::broker(node))
 }
 
-/// One record in a batch of its own.
+/// A batch with one record.
 fn batch() -> AppendAsLeader {
     let mut batch = BatchBuilder::new(Codec::None);
     batch.push(0, None, Some(b"a record"), &[]).unwrap();
@@ -302,12 +303,12 @@ fn batch() -> AppendAsLeader {
     }
 }
 
-/// A partition that this node leads, and the other one holds too.
+/// A partition that this node leads, with the other node as its follower.
 async fn led(manager: &ReplicaManager, image: &mut MetadataImage) -> Arc<Partition> {
     shared_with_other(manager, image, NODE).await
 }
 
-/// A partition of both nodes.
+/// A partition with a replica on each of the two nodes.
 async fn shared_with_other(
     manager: &ReplicaManager,
     image: &mut MetadataImage,
@@ -326,7 +327,7 @@ async fn shared_with_other(
     registered(manager, image, registration).await
 }
 
-/// The same, registered like this.
+/// Registers both brokers, and creates a partition with the given registration.
 async fn registered(
     manager: &ReplicaManager,
     image: &mut MetadataImage,
@@ -380,7 +381,8 @@ async fn what_is_set_for_brokers_counts_for_the_logs_until_it_is_taken_away() {
     }
 }
 
-/// Where the log ends that this node has after it led, did `what`, and the other one leads alone.
+/// This node's log end offset after it has led, appended a record and run `what`, and the other node has then become
+/// the leader and only ISR member.
 async fn end_after(what: impl FnOnce(&Partition), unclean_epoch: Option<LeaderEpoch>) -> Offset {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
@@ -396,7 +398,7 @@ async fn end_after(what: impl FnOnce(&Partition), unclean_epoch: Option<LeaderEp
     held.log.offsets().log_end
 }
 
-/// The other node leads a partition alone, which this one had led.
+/// A record that makes the other node the leader and only ISR member of a partition that this node has led.
 fn led_by_other(
     (topic, partition): TopicIdPartition,
     unclean_epoch: Option<LeaderEpoch>,

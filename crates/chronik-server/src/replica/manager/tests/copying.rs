@@ -1,4 +1,4 @@
-//! Partitions of two nodes: what leader and follower make of what they are told.
+//! Tests of how a leader and a follower handle replica fetch requests and responses.
 
 use bytes::Bytes;
 use chronik_replication::{Diverging, FetchAnswer};
@@ -11,7 +11,7 @@ use crate::replica::replication::wire::{
     Begin, FollowerOffsets, ReplicaFetchPartition, ReplicaFetchRequest, decode_parts,
 };
 
-/// A leader's answer: only the first record is in its log, too.
+/// A leader's response that reports a divergence after the first record.
 fn cut_to_one() -> ReplicaFetchPartition {
     let diverges = ReplicaFetchError::Diverges(Diverging {
         epoch: LeaderEpoch::new(0),
@@ -49,7 +49,7 @@ async fn a_log_that_gets_another_class_is_not_cut_meanwhile() {
     assert!(matches!(after, AfterFetch::Pause(_)), "{after:?}");
 }
 
-/// The other node asks for what follows its log, which ends at 1.
+/// The other node starts fetching with a log that ends at offset 1.
 fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), ReplicaFetchError> {
     let epoch = LeaderEpoch::new(0);
     let handle = FollowerHandle {
@@ -173,8 +173,8 @@ async fn a_new_leader_epoch_begins_with_the_log_that_the_one_before_has_cut() {
     assert_eq!(held.log.offsets().log_end, Offset::new(1));
 }
 
-/// Who leads again refuses what was asked in its last epoch. By then the follower may be in the new
-/// one as well.
+/// A re-elected leader refuses fetches from its previous epoch. When that response arrives, the follower may already be
+/// in the new epoch too.
 #[tokio::test]
 async fn an_answer_of_an_older_leader_epoch_does_not_stop_a_follower() {
     let dir = tempfile::tempdir().unwrap();
@@ -246,7 +246,7 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
             cleanup: chronik_replication::CleanupReport::default(),
         },
     });
-    // Its log was busy when it heard of the deletion.
+    // The follower reports an unchanged log start, because its log was busy when it learned of the deletion.
     let mut unmoved = ReplicaFetchRequest::new(BrokerEpoch::new(2));
     unmoved.offsets.push((1, request.begin[0].offsets));
     let mut told = Vec::new();

@@ -1,4 +1,4 @@
-//! Logs that may have what other nodes lack: they are set aside where others would be deleted.
+//! Tests that a log which may have records that other nodes lack is kept as a stray directory instead of being deleted.
 
 use bytes::Bytes;
 use chronik_replication::Diverging;
@@ -7,7 +7,7 @@ use super::*;
 use crate::replica::partition::ReplicaFetchError;
 use crate::replica::replication::wire::ReplicaFetchPartition;
 
-/// The other node leads in an epoch, and these have the partition.
+/// A registration with these replicas, in which the other node leads in `epoch`.
 fn led_by_other_in(epoch: i32, replicas: &[NodeId]) -> PartitionRegistration {
     PartitionRegistration {
         replicas: replicas.to_vec(),
@@ -18,8 +18,8 @@ fn led_by_other_in(epoch: i32, replicas: &[NodeId]) -> PartitionRegistration {
     }
 }
 
-/// Only the other node has the partition from epoch 2 on: whether its log is still here then, and how many
-/// were set aside.
+/// Reassigns the partition to the other node alone, in epoch 2. Returns whether this node still has the log, and the
+/// number of stray directories.
 async fn moved_away(
     manager: &ReplicaManager,
     image: &mut MetadataImage,
@@ -36,7 +36,7 @@ async fn moved_away(
     (is_here, set_aside(dir))
 }
 
-/// A new process, which finds its log of the partition damaged.
+/// A restarted manager whose log of the partition is damaged.
 async fn with_damaged_log(dir: &std::path::Path) -> Arc<ReplicaManager> {
     let before = manager(dir).await;
     let led = led(&before, &mut MetadataImage::default()).await;
@@ -64,7 +64,7 @@ async fn a_damaged_log_is_set_aside_when_its_partition_moves_away() {
 
 #[tokio::test]
 async fn a_log_that_has_what_its_leader_lacks_is_set_aside_when_its_partition_moves_away() {
-    // The leader's log ends where this one does, or before.
+    // The leader's log ends either at the same offset as this node's, or before it.
     for (end, kept) in [(1, 0), (0, 1)] {
         let dir = tempfile::tempdir().unwrap();
         let manager = manager(dir.path()).await;

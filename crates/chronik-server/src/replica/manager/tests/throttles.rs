@@ -1,4 +1,5 @@
-//! What a leader's session sends of backlogs, under throttles and with a window.
+//! Tests of how much backlog a leader's fetch session sends, under replication throttles and with a flow control
+//! window.
 
 use bytes::Bytes;
 use chronik_controller::{MoveCause, PlannedMove};
@@ -12,7 +13,7 @@ use crate::replica::replication::wire::{
 };
 
 const TOPIC: TopicId = TopicId::new(Uuid::from_bytes([1; 16]));
-/// The follower is in sync with this partition, and lacks the records of all others.
+/// The partition for which the follower is in sync. It lacks the records of all other partitions.
 const IN_SYNC: u32 = 0;
 const PARTITIONS: u32 = 4;
 const BATCHES: usize = 3;
@@ -23,7 +24,7 @@ struct Link {
     image: MetadataImage,
     requests: mpsc::Sender<Numbered>,
     answers: mpsc::Receiver<Reply>,
-    /// What the next request starts.
+    /// The partitions that the next request starts to fetch.
     begin: Vec<Begin>,
     _dir: tempfile::TempDir,
 }
@@ -143,7 +144,7 @@ impl Link {
         decide(&self.manager, &mut self.image, vec![changed]).await;
     }
 
-    /// Sends a request; returns the partitions with records in its response, and their batches.
+    /// Sends a fetch request. Returns each partition that has records in the response, with its number of batches.
     async fn fetch(&mut self, grant: Option<Grant>) -> Vec<(u32, usize)> {
         self.request(grant, None).await;
         self.response().await
@@ -172,7 +173,7 @@ impl Link {
         batches.filter(|(_, batches)| *batches > 0).collect()
     }
 
-    /// Requests until a response has records.
+    /// Fetches until a response has records.
     async fn next_records(&mut self, grant: Option<Grant>) -> Vec<(u32, usize)> {
         for _ in 0..30 {
             let records = self.fetch(grant).await;
@@ -194,7 +195,7 @@ async fn a_paused_leader_throttle_stops_neither_in_sync_nor_unlisted_partitions(
     );
     link.set(ConfigResource::ClusterDefault, rate, Some("0"))
         .await;
-    // The leader list names the sender, so 3:2 throttles nothing here.
+    // The leader throttle list names the sending broker, so the entry 3:2 throttles nothing on this node.
     link.set(topic.clone(), LIST, Some("0:1,1:1,2:1,3:2")).await;
     assert_eq!(link.fetch(None).await, [(IN_SYNC, BATCHES)]);
     assert_eq!(link.next_records(None).await, [(3, BATCHES)]);
@@ -240,7 +241,7 @@ fn move_grant(move_bytes: u32) -> Option<Grant> {
 
 async fn link_with_move() -> Link {
     let mut link = Link::new().await;
-    // The follower is being added only to the second of these.
+    // The follower is being added only to the second of these two partitions.
     let planned = [IN_SYNC, 1].map(|index| MetadataRecord::MovePlanned {
         topic: TOPIC,
         partition: id(index),
@@ -297,10 +298,10 @@ async fn a_planned_move_needs_the_followers_grant_and_the_leaders_rate() {
 #[tokio::test]
 async fn with_a_window_new_records_wait_for_neither_a_request_nor_a_backlog() {
     let mut link = Link::new().await;
-    // A backlog's least window, which this follower never confirms.
+    // The number of batches in the smallest window for a backlog. This follower never acknowledges that window.
     let window_batches = (2 << 20) / batch().batch.len();
     (0..2 * window_batches).for_each(|_| link.append(1));
-    // Only committed records are a backlog.
+    // The records are synced, because only committed records count as backlog.
     link.sync(1).await;
     for _ in 0..60 {
         link.request(None, Some(0)).await;
