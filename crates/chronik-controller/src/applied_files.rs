@@ -1,4 +1,4 @@
-//! What the files of `chronik.apply` have declared so far, so that a start applies only their changes (decision 0061).
+//! What the files of `chronik.apply` have declared so far, so that a start applies only their changes (decision 0056).
 //!
 //! An item is one setting, ACL, password or the like; its key and its value are digests. Each item's history is stored
 //! as a configuration of the metadata log, which no client can read:

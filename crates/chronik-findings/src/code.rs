@@ -96,7 +96,7 @@ codes! {
             "The schema registry refuses changes, because `_schemas` has unreadable records.",
             "`chronik cluster events --kind registry_read_only --since 7d` says why";
         BUDGET_USED = "budget_used", Warning, Some(10),
-            "A node uses 90 % of a [budget](monitoring.md#budgets). A used-up one can be a problem.",
+            "A node uses 90 % of a [budget](monitoring-reference.md#budgets). A used-up one can be a problem.",
             "`chronik cluster status` lists the budgets that are nearly used up";
         BACKUP_FAILING = "backup_failing", Problem, Some(10),
             "The backup fails or is behind. A node without a store is a warning.",
@@ -152,7 +152,7 @@ codes! {
             "An open transaction has held a group back for that long.",
             "`chronik txn find-hanging --all` names the producer; make it finish, or end the transaction with `chronik txn abort`";
         GROUP_STOPPED = "group_stopped", Warning, Some(0),
-            "A group has had no members for 5 minutes while records arrive. It is a note for [jobs and console consumers](monitoring.md#how-groups-are-judged).",
+            "A group has had no members for 5 minutes while records arrive. It is a note for [jobs and console consumers](monitoring-reference.md#how-groups-are-evaluated).",
             "start the consumers, or delete the group";
         GROUP_FALLING_BEHIND = "group_falling_behind", Warning, Some(0),
             "The lag has grown for 30 minutes, or for 6 hours if the rate of writes has doubled or was never matched. It is a note after 5 minutes.",

@@ -1,5 +1,5 @@
 //! The backup and tiered storage: everything that this node does with the store of `chronik.remote.url`
-//! (decisions 0042, 0044 and 0046).
+//! (decision 0042).
 //!
 //! - `supervisor`: starts the backup rounds, checks the partitions, and starts the jobs that are due.
 //! - `led`: the state machines of one partition. `upload`, `eviction` and `sweep` send their requests to the store.

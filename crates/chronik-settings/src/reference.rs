@@ -258,7 +258,7 @@ fn groups() -> String {
         );
     }
     text += "\n## Client metrics subscriptions\n\n\
-        They select the [metrics that clients push](console.md#client-metrics).\n\n\
+        They select the [metrics that clients push](console-reference.md#client-metrics).\n\n\
         | Name | Default | Description |\n|---|---|---|\n";
     for config in CLIENT_METRICS_CONFIGS {
         let default = default(config.name, config.default, config.doc);

@@ -1,5 +1,5 @@
 //! The partitions that a consumer fetches, with the last known status of each, kept from one request to the next
-//! (decision 0052).
+//! (decision 0009).
 //!
 //! ```text
 //! a new fetch offset, a change of the partition, new metadata ─► due ─(visit)─► unreported; with a backlog, readable

@@ -1,4 +1,4 @@
-//! Monitors this node's disk (decision 0051). A disk fault is sent to the controller in the node's report.
+//! Monitors this node's disk (decision 0059). A disk fault is sent to the controller in the node's report.
 //!
 //! - `probe`: test writes and reads.
 //! - `evidence`: the latencies and failures that the probes and the logs have observed.

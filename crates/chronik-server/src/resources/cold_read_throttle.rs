@@ -1,4 +1,4 @@
-//! Decides when a cold read, which is a read of old records, has to wait (decision 0052). By default there is no rate
+//! Decides when a cold read, which is a read of old records, has to wait (decision 0009). By default there is no rate
 //! limit.
 //!
 //! While commits are slow during reads from the device, those reads take turns, two at a time. A commit then waits

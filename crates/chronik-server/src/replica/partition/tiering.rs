@@ -1,4 +1,4 @@
-//! A partition whose old records are only in the store (decision 0044).
+//! A partition whose old records are only in the store (decision 0042).
 //!
 //! ```text
 //!   start               log start                      manifest's end        log end
