@@ -1,7 +1,7 @@
 //! A one-node cluster in memory for this crate's tests: a few APIs, and faults on demand.
 //!
-//! It keeps batches as they come, checks sequence numbers as strictly as a real one, and fails
-//! where a test says so: before doing what was asked, or after it.
+//! The fake stores batches unchanged and checks sequence numbers as strictly as a real broker. A test can make a
+//! request fail before or after the fake has handled it.
 
 mod transactions;
 
@@ -34,16 +34,16 @@ use chronik_protocol::{
 use chronik_types::{ErrorCode, Uuid};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// What goes wrong with the next request of an API.
+/// A fault to inject into the next request of an API.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Fault {
-    /// Nothing.
+    /// The request is handled normally.
     Nothing,
-    /// It is refused with this code.
+    /// The request is rejected with this error code.
     Code(ErrorCode),
-    /// The connection ends before anything is done.
+    /// The connection closes before the request is handled.
     Lost,
-    /// The connection ends after it was done.
+    /// The connection closes after the request is handled, without a response.
     AnswerLost,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct State {
     pub(crate) faults: BTreeMap<ApiKey, VecDeque<Fault>>,
     /// Batches with their offsets, by topic and partition.
     pub(crate) logs: BTreeMap<String, Vec<Vec<Bytes>>>,
-    /// Partitions that nobody leads.
+    /// The partitions that have no leader.
     pub(crate) leaderless: BTreeSet<(String, usize)>,
     /// A partition index that metadata assigns to a second broker, and that broker's closed port.
     pub(crate) stopped_leader: Option<(usize, u16)>,
@@ -65,7 +65,7 @@ pub(crate) struct State {
     sequences: BTreeMap<(i64, i16, String, i32), Vec<Sequenced>>,
 }
 
-/// A batch of an idempotent producer: its first sequence number, its records, its offset.
+/// A batch of an idempotent producer: its base sequence, its record count and its base offset.
 type Sequenced = (i32, i32, i64);
 
 /// The fake's address and state.
@@ -283,7 +283,7 @@ impl State {
         response
     }
 
-    /// Appends a batch, once.
+    /// Appends a batch, unless it is a duplicate from an idempotent producer.
     fn append(&mut self, topic: &str, partition: i32, batch: &Bytes) -> Result<i64, i16> {
         let header = BatchHeader::parse(batch).unwrap();
         let log = &mut self.logs.get_mut(topic).unwrap()[usize::try_from(partition).unwrap()];
@@ -431,7 +431,7 @@ fn create(state: &mut State, request: &CreateTopicsRequest, code: i16) -> Create
     }
 }
 
-/// An id made of the name.
+/// Derives a topic id from the topic's name.
 fn topic_id(name: &str) -> Uuid {
     let mut bytes = [b'-'; 16];
     for (to, from) in bytes.iter_mut().zip(name.bytes()) {

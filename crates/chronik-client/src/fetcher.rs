@@ -1,12 +1,12 @@
 //! Reading records of explicit partitions, one record at a time.
 //!
 //! ```text
-//! cursors without data ─ by leader ─► Fetch (one per node) ─► batches ─► CRC, open ─► records
+//! cursors without data ─ by leader ─► Fetch (one per node) ─► batches ─► CRC, decode ─► records
 //! ```
-//! Keeps: within a partition records come in the order of their offsets, each once, none below the
-//! start and none at or above the stop. `next` may be dropped and called again; nothing is lost.
-//! A batch is opened up to a bound, and one at a time. Transaction markers are skipped, and with
-//! `read_committed` so are aborted batches; the position moves over both.
+//! Guarantees: the records of a partition are returned in offset order, each once, none below the
+//! start and none at or above the stop. The future of `next` may be dropped without losing records.
+//! Batches are decompressed one at a time, up to a size limit. Transaction markers are skipped, and
+//! with `read_committed` so are aborted batches; the position advances past both.
 //! Absent: consumer groups, fetch sessions, reading ahead, order between partitions.
 
 mod aborted;
@@ -37,23 +37,23 @@ use flight::Flight;
 pub struct FetcherOptions {
     /// How long the server waits for `min_bytes`.
     pub max_wait: Duration,
-    /// How many bytes are worth an answer.
+    /// The number of bytes that the server waits for before it responds.
     pub min_bytes: i32,
-    /// How many bytes an answer has at most; a single batch may be larger.
+    /// The maximum size of a response; a single batch may be larger.
     pub max_bytes: i32,
-    /// The same for each partition.
+    /// The maximum size of each partition's data in a response; a single batch may be larger.
     pub partition_max_bytes: i32,
-    /// How large a batch may be once it is opened.
+    /// The maximum size of a decompressed batch.
     pub batch_memory_max: usize,
-    /// A batch with a record that has more headers fails with [`BatchError::OverBudget`]. With a
+    /// The maximum number of headers per record. A batch that exceeds it fails with [`BatchError::OverBudget`]. With a
     /// limit, each batch is decompressed twice.
     pub headers_max: Option<u32>,
     /// With `read_committed`, a partition ends at its last stable offset, also for [`Start`] and [`Stop`].
     pub isolation: IsolationLevel,
     /// Whether markers and aborted records are returned too. [`Fetcher::transaction`] tells them apart.
     pub shows_transactions: bool,
-    /// Whether a response fails with [`ClientError::AbortedList`] if Java's consumer and librdkafka would skip
-    /// different records of it.
+    /// Whether a response fails with [`ClientError::AbortedList`] if Java's consumer and librdkafka would disagree on
+    /// which of its records are aborted.
     pub checks_aborted_list: bool,
 }
 
@@ -79,28 +79,28 @@ impl Default for FetcherOptions {
 pub enum Start {
     /// At this offset.
     Offset(Offset),
-    /// At the first record there is.
+    /// At the log start offset.
     Earliest,
-    /// After the last record there is.
+    /// At the current end of the partition.
     Latest,
-    /// At the first record that is not older; after the last one if all are.
+    /// At the first record with this timestamp or a later one, or at the end if there is none.
     Time(Timestamp),
 }
 
 /// Where reading stops.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stop {
-    /// Nowhere: wait for more.
+    /// Reading never stops, and waits for new records.
     Never,
     /// Before this offset.
     Offset(Offset),
-    /// Where the high watermark is now.
+    /// At the high watermark as of when the fetcher is opened.
     HighWatermark,
-    /// Before the first record that is not older; at the high watermark if all are.
+    /// Before the first record with this timestamp or a later one, or at the high watermark if there is none.
     Time(Timestamp),
 }
 
-/// A partition to read, from where to where.
+/// A partition to read, with the start and the stop.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionRange {
     /// The topic.
@@ -120,9 +120,9 @@ pub struct FetchedRecord {
     pub topic: Arc<str>,
     /// Its partition.
     pub partition: PartitionId,
-    /// Its place.
+    /// Its offset.
     pub offset: Offset,
-    /// Its time.
+    /// Its timestamp.
     pub timestamp: Timestamp,
     /// Its key.
     pub key: Option<Bytes>,
@@ -153,11 +153,11 @@ pub struct TransactionalBatch {
     pub producer_id: i64,
     /// Whether the record is the marker that ends the transaction.
     pub is_marker: bool,
-    /// Known only with `read_committed`.
+    /// Whether the transaction was aborted. This is known only with `read_committed`.
     pub is_aborted: bool,
 }
 
-/// A partition, cheap to copy around.
+/// A topic and partition, cheap to clone.
 type Key = (Arc<str>, PartitionId);
 
 /// A fetched batch that is not decompressed yet.
@@ -178,7 +178,7 @@ pub struct Fetcher {
     options: FetcherOptions,
     cursors: BTreeMap<Key, Cursor>,
     flights: Vec<Flight>,
-    /// Batches that have come and are not opened yet.
+    /// The fetched batches that are not decompressed yet.
     batches: VecDeque<Buffered>,
     open: Option<(Key, RecordIter)>,
     /// Whether the batch in `open` belongs to an aborted transaction.
@@ -187,7 +187,7 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// Finds out where to start and stop. Reading begins with [`Self::next`].
+    /// Resolves the start and stop offsets. Reading begins with [`Self::next`].
     pub fn open(
         client: Client,
         ranges: &[PartitionRange],
@@ -229,7 +229,8 @@ impl Fetcher {
                         Stop::Offset(offset) => Some(offset),
                         _ => Some(stops[&range.partition]),
                     };
-                    // What lies beyond the end was not read, and must not look as if it was.
+                    // A start beyond the end is an error, because the partition would otherwise appear to be fully
+                    // read.
                     if range.stop == Stop::HighWatermark
                         && stop.is_some_and(|end| position > end)
                         && is_past_high_watermark(&client, range, position, isolation).await?
@@ -258,8 +259,8 @@ impl Fetcher {
         })
     }
 
-    /// The next record of any partition; waits for one. `None` when all partitions have reached
-    /// their stop. After an error it can be called again, and will meet the same trouble or not.
+    /// Waits for the next record of any partition. Returns `None` once all partitions have reached their stop. It can
+    /// be called again after an error, which may then recur.
     pub async fn next(&mut self) -> Result<Option<FetchedRecord>, ClientError> {
         loop {
             if let Some(record) = self.take()? {
@@ -282,7 +283,8 @@ impl Fetcher {
                     for (topic, _) in self.cursors.keys() {
                         self.client.forget(topic);
                     }
-                    // Once, or three partitions on three nodes would lead back to the same node.
+                    // Called once, not per partition: with three partitions on three nodes, three calls would rotate
+                    // back to the same node.
                     self.client.prefer_another_node();
                     self.retry.again(error).await?;
                 }
@@ -300,13 +302,14 @@ impl Fetcher {
         })
     }
 
-    /// Where the next record of a partition is read; `None` if it is not being read at all.
+    /// The next offset to read in a partition, or `None` if this fetcher does not read the partition.
     pub fn position(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
         let cursor = self.cursors.get(&(Arc::from(topic), partition))?;
         Some(cursor.position)
     }
 
-    /// The range in which compaction had removed records that would have been read. Markers and aborted records are not missing.
+    /// The range of offsets in which the fetcher found gaps left by compaction. Markers and aborted records do not
+    /// count as gaps.
     pub fn missing(&self, topic: &str, partition: PartitionId) -> Option<std::ops::Range<Offset>> {
         self.cursors
             .get(&(Arc::from(topic), partition))?
@@ -314,7 +317,7 @@ impl Fetcher {
             .clone()
     }
 
-    /// The high watermark of a partition as it was last heard.
+    /// The high watermark of a partition in the latest response.
     pub fn high_watermark(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
         let cursor = self.cursors.get(&(Arc::from(topic), partition))?;
         cursor.high_watermark
@@ -330,7 +333,7 @@ impl Fetcher {
         self.cursors.values().all(Cursor::is_done)
     }
 
-    /// The next record of what has come.
+    /// Returns the next record from the batches that are already fetched.
     fn take(&mut self) -> Result<Option<FetchedRecord>, ClientError> {
         loop {
             let Some((key, records)) = &mut self.open else {
@@ -379,7 +382,7 @@ impl Fetcher {
         }
     }
 
-    /// Opens the next batch that has records for us; false if there is none.
+    /// Decompresses the next buffered batch that has records to return. Returns `false` if there is none.
     fn open_next(&mut self) -> Result<bool, ClientError> {
         while let Some(buffered) = self.batches.pop_front() {
             let Buffered {
@@ -397,7 +400,7 @@ impl Fetcher {
                 continue;
             }
             let opened = check_crc(&header, &batch).and_then(|()| {
-                // A marker is not a record, but it may be compressed: it stays closed.
+                // Markers and aborted batches are skipped without being decompressed, unless the caller wants them.
                 match (header.is_control() || is_aborted) && !self.options.shows_transactions {
                     true => Ok(None),
                     false => {
@@ -418,7 +421,7 @@ impl Fetcher {
                 Ok(None) => cursor.pass(&header),
                 Err(error) => {
                     let error = damaged(&key, cursor.position, error);
-                    // What follows is fetched again, so that nothing is skipped.
+                    // The partition's later batches are dropped and fetched again, so that no record is skipped.
                     cursor.buffered = 0;
                     self.batches.retain(|other| other.key != key);
                     return Err(error);
@@ -438,7 +441,8 @@ fn damaged(key: &Key, offset: Offset, error: BatchError) -> ClientError {
     }
 }
 
-/// Whether a position past the end that `isolation` sees is also past the high watermark.
+/// Whether `position`, which is past the last offset visible at this `isolation` level, is also past the high
+/// watermark.
 async fn is_past_high_watermark(
     client: &Client,
     range: &PartitionRange,
@@ -453,7 +457,7 @@ async fn is_past_high_watermark(
     Ok(ends.values().flatten().all(|end| position > end.offset))
 }
 
-/// Finds the positions that `spec` describes. A time after the last record means its end.
+/// Looks up the offsets that `spec` describes. A timestamp after the last record resolves to the end of the partition.
 async fn look_up(
     client: &Client,
     topic: &str,

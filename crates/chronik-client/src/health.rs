@@ -1,8 +1,8 @@
 //! What is wrong with a cluster, and why, computed from an [`Overview`]. The command line and the
 //! console share it.
 //!
-//! Its own rules read the responses that any Kafka cluster gives. It adds what the nodes have found over time.
-//! `chronik_findings::code` has the severity of each.
+//! The rules in this module use the responses that any Kafka cluster gives. The findings that the nodes have collected
+//! over time are added to their results. `chronik_findings::code` defines the severity of each finding.
 
 mod backup;
 mod backup_status;
@@ -38,37 +38,37 @@ pub use self::status::{CONTROLLER, Status, drain, moved_bytes};
 pub use self::tables::{TableState, TableStatus, TablesStatus};
 pub use self::voters::Voters;
 
-/// A member of the quorum that did not answer for longer is silent.
+/// A quorum member that has not responded for longer than this counts as unresponsive.
 const SILENT: Duration = Duration::from_secs(5);
-/// One that has not had everything for longer is behind.
+/// A quorum member that has not been caught up for longer than this counts as lagging.
 const BEHIND: Duration = Duration::from_secs(10);
-/// Clocks that differ by more than this are worth a remark.
+/// A clock skew above this is reported as a note.
 const CLOCK_MS: i64 = 500;
 
 /// The problems and warnings of a cluster.
 #[derive(Debug, Default)]
 pub struct Health {
     pub findings: Vec<Finding>,
-    /// The same as lines of text, by severity.
+    /// The findings as lines of text, in one list per severity.
     pub problems: Vec<String>,
     pub warnings: Vec<String>,
     pub remarks: Vec<String>,
-    /// The worst first.
+    /// The unhealthy partitions, the worst first.
     pub partitions: Vec<Ailing>,
 }
 
-/// How bad it is; the worst comes first.
+/// The state of an unhealthy partition. The variants are ordered from worst to mildest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum State {
-    /// Nobody leads, or who does cannot use its log: neither writes nor reads.
+    /// There is no leader, or the leader cannot use its log, so both writes and reads fail.
     Offline,
     /// The disk of the leader, or of a follower that `min.insync.replicas` needs, is full: writes are refused.
     ReadOnly,
     /// Writes that wait for all in-sync replicas are refused.
     UnderMinIsr,
-    /// Writes are accepted, and do not commit.
+    /// Writes are accepted but are not committed.
     Stalled,
-    /// Fewer copies than there should be.
+    /// Fewer replicas are in sync than are assigned.
     UnderReplicated,
 }
 
@@ -84,21 +84,22 @@ impl fmt::Display for State {
     }
 }
 
-/// A partition that is not as it should be.
+/// An unhealthy partition.
 #[derive(Debug)]
 pub struct Ailing {
     pub state: State,
     pub topic: String,
     pub partition: PartitionId,
     pub known: ReplicatedPartition,
-    /// The replicas that do not do their part, each with what is the matter with it.
+    /// The replicas that are unavailable or out of sync, each with the reason.
     pub missing: Vec<(NodeId, &'static str)>,
-    /// What an operator may do where nobody who is there leads by itself. It loses records.
+    /// The unclean election command that an operator may run if no running replica can be elected automatically. It may
+    /// lose records.
     pub command: Option<String>,
 }
 
 impl Ailing {
-    /// Why, in words.
+    /// Explains why the partition is unhealthy.
     pub fn why(&self) -> String {
         let missing = self.missing.iter();
         let missing: Vec<_> = missing
@@ -247,7 +248,7 @@ impl Health {
         }
     }
 
-    /// Fewer nodes than somebody waits for are a problem.
+    /// Adds a problem if fewer than `nodes` nodes have registered.
     pub fn expect(&mut self, nodes: usize, overview: &Overview) {
         let all = overview.nodes.values();
         let registered = all.filter(|node| node.registered.is_some()).count();
@@ -262,7 +263,7 @@ impl Health {
     }
 }
 
-/// What is wrong with a node, as the end of a sentence about it.
+/// A node's problems, each phrased to follow the words "node N".
 fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
     if let Some(other) = &node.elsewhere {
         return vec![format!("is in another cluster ({other})")];
@@ -279,7 +280,7 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
                 .iter()
                 .map(|why| format!("is not ready ({why})")),
         ),
-        // Where nobody tells of an image it is Kafka, whose controllers may be no brokers.
+        // If no node reports a metadata image, the cluster is Apache Kafka, whose controllers need not be brokers.
         None if overview.is_chronik() => problems.push("has not registered".to_owned()),
         None => {}
     }
@@ -312,7 +313,7 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
     };
     match replica.heard_ago {
         _ if id == quorum.leader => {}
-        // A new leader has not heard everybody yet.
+        // A newly elected controller has not heard from every node yet.
         None if overview.has_heard_a_leader(id) => {}
         None => {
             let leader = quorum.leader;
@@ -371,12 +372,12 @@ fn ailing(overview: &Overview) -> Vec<Ailing> {
             });
         }
     }
-    // The operator's own topics first; then they stay in the order of their names.
+    // User topics come before internal ones. The sort is stable, so topics otherwise stay ordered by name.
     found.sort_by_key(|ailing| (ailing.state, ailing.topic.starts_with("__")));
     found
 }
 
-/// Whether too few in-sync replicas are left without those whose disks are full.
+/// Whether the ISR would be below `min.insync.replicas` without the replicas whose disks are full.
 fn needs_full_replica(partition: &ReplicatedPartition, overview: &Overview) -> bool {
     let is_full = |id: &&NodeId| overview.nodes.get(id).is_some_and(Node::is_full);
     let full = partition.isr.iter().filter(is_full).count();
@@ -394,7 +395,7 @@ fn missing(
     let stalled = overview
         .awaited_by(topic, id, partition)
         .filter(|_| partition.min_isr <= Some(partition.isr.len()));
-    // A leader that waits for all of several followers is the likelier cause.
+    // If the leader is waiting for all of several followers, the leader itself is the likelier cause.
     let lone = stalled.filter(|nodes| nodes.len() == 1 || nodes.len() + 1 < partition.isr.len());
     let is_leader_stuck =
         stalled.is_some_and(|nodes| nodes.is_empty() || nodes.len() + 1 >= partition.isr.len());
@@ -428,7 +429,8 @@ fn missing(
             {
                 "has stepped aside"
             }
-            // The last in sync stays in the set when its node goes, and leads again when it is back.
+            // The last ISR member stays in the ISR while its node is down, and becomes leader again when the node
+            // returns.
             None if in_sync && is_led => return None,
             None if partition.adding.contains(replica) => "is being added",
             None if is_led => "lags behind",
@@ -440,8 +442,7 @@ fn missing(
     missing.collect()
 }
 
-/// Who leads a partition without a leader as soon as it is there: whoever has everything, else who has
-/// the most.
+/// The replicas that can lead an offline partition: the ISR and ELR, or else the last known ELR.
 fn awaited(partition: &ReplicatedPartition) -> Vec<NodeId> {
     let whole = [&partition.isr[..], &partition.elr[..]].concat();
     match whole.is_empty() {
@@ -450,8 +451,8 @@ fn awaited(partition: &ReplicatedPartition) -> Vec<NodeId> {
     }
 }
 
-/// The election that nobody but an operator may ask for, if a partition waits for it; by way of a node
-/// that is there.
+/// The command for an unclean election, if the partition needs one; only an operator may request it. The command
+/// bootstraps from an unfenced replica.
 fn command(
     topic: &str,
     id: PartitionId,
@@ -492,7 +493,7 @@ fn emptied(overview: &Overview) -> Option<String> {
     })
 }
 
-/// What to do about nodes that are down.
+/// Advises what to do about nodes that are down.
 fn next_step(overview: &Overview) -> Option<String> {
     let advice = match overview.quorum {
         Ok(_)
@@ -510,7 +511,7 @@ fn next_step(overview: &Overview) -> Option<String> {
     Some(format!("next step: {advice}"))
 }
 
-/// Drains and removals that do not proceed.
+/// Reports the drains and removals that make no progress.
 fn stalled_drains(overview: &Overview) -> Vec<String> {
     let remark = |id: &NodeId| {
         let stall = overview.state_of(*id)?.stall.as_ref()?;
@@ -519,7 +520,8 @@ fn stalled_drains(overview: &Overview) -> Vec<String> {
     overview.nodes.keys().filter_map(remark).collect()
 }
 
-/// Nodes that have the metadata and are no brokers. Nothing rests on them.
+/// Reports the nodes that replicate the metadata log but are not registered as brokers. The cluster does not depend on
+/// them.
 fn followers(overview: &Overview) -> Vec<String> {
     let nodes = overview.nodes.iter();
     let nodes = nodes.filter(|(_, node)| overview.only_follows(node));
@@ -531,7 +533,7 @@ fn followers(overview: &Overview) -> Vec<String> {
     nodes.map(remark).collect()
 }
 
-/// The age of the metadata shown: without a controller, no broker is fenced or unfenced.
+/// Reports the age of the metadata shown, because without a controller no broker is fenced or unfenced.
 fn last_contact(overview: &Overview) -> String {
     let nodes = overview.nodes.keys();
     let contacts = nodes.filter_map(|id| overview.image_of(*id)?.contact_ago);
@@ -561,7 +563,8 @@ fn unreplicated_topics(overview: &Overview) -> Option<String> {
     })
 }
 
-/// The nodes whose clocks differ from that of the leader, or of the first that told its time.
+/// Reports the nodes whose clocks differ from the controller's, or else from the clock of the first node that reported
+/// its time.
 fn clocks(overview: &Overview) -> Vec<String> {
     let Some((reference, _)) = overview.reference_clock() else {
         return Vec::new();
@@ -579,7 +582,7 @@ fn clocks(overview: &Overview) -> Vec<String> {
     nodes.filter_map(remark).collect()
 }
 
-/// The nodes that delete nothing by time, because their clocks are far from the voters' median.
+/// Reports the nodes that have suspended time-based deletion because their clocks are far from the voters' median.
 fn suspended_deletions(overview: &Overview) -> Vec<String> {
     let warning = |id: &NodeId| {
         let ahead = overview.image_of(*id)?.excessive_skew_ms?;
@@ -616,22 +619,22 @@ fn unreachable_from_here(overview: &Overview) -> Vec<String> {
 }
 
 impl Node {
-    /// Whether its disk has no room for records.
+    /// Whether the node's disk has no free space for records.
     pub fn is_full(&self) -> bool {
         self.disk.is_some_and(|disk| disk.usable == 0)
     }
 
-    /// Whether it answers and has no metadata at all.
+    /// Whether the node responds but has no metadata at all.
     pub fn is_empty(&self) -> bool {
         matches!(&self.image, Some(Ok(image)) if image.end.get() == 0)
     }
 
-    /// Whether it does not answer this command.
+    /// Whether the node failed to respond to this command.
     pub const fn is_silent(&self) -> bool {
         matches!(self.image, Some(Err(_)))
     }
 
-    /// Whether it cannot use its log of a partition.
+    /// Whether the node's log of this partition is offline.
     fn is_offline(&self, topic: &str, partition: PartitionId) -> bool {
         let offline = self.offline.get(topic);
         offline.is_some_and(|partitions| partitions.contains(&partition))
@@ -639,8 +642,8 @@ impl Node {
 }
 
 impl Overview {
-    /// What keeps a node from doing its part that nobody has noticed: without a leader of the metadata
-    /// log nobody is fenced, and nobody takes over.
+    /// A failure of this node that the metadata does not show: without a controller, no broker is fenced and no new
+    /// leader is elected.
     fn unnoticed(&self, node: &Node) -> Option<&'static str> {
         match &self.quorum {
             Ok(_) => None,
@@ -678,20 +681,21 @@ impl Overview {
         !is_leader && (is_silent || registered.is_some_and(|registered| registered.fenced))
     }
 
-    /// Whether a node has the metadata without a vote, and is no broker: it is joining or was removed.
+    /// Whether a node is an observer of the metadata log and is not registered as a broker, which means that it is
+    /// joining or was removed.
     fn only_follows(&self, node: &Node) -> bool {
         let replica = node.replica.as_ref();
         let follows = replica.is_some_and(|replica| !replica.voter);
         follows && node.registered.is_none() && self.is_chronik()
     }
 
-    /// Whether a node says itself that it heard a leader of the metadata log a moment ago.
+    /// Whether a node itself reports recent contact with a leader of the metadata log.
     fn has_heard_a_leader(&self, id: NodeId) -> bool {
         let ago = self.image_of(id).and_then(|image| image.contact_ago);
         ago.is_some_and(|ago| ago <= SILENT)
     }
 
-    /// The node whose clock the others are compared with, and how far it is ahead of ours.
+    /// The node whose clock the others are compared with, and how far that clock is ahead of this machine's.
     fn reference_clock(&self) -> Option<(NodeId, i64)> {
         let leader = self.quorum.as_ref().ok().map(|quorum| quorum.leader);
         let ids = leader.into_iter().chain(self.nodes.keys().copied());
@@ -703,7 +707,7 @@ impl Overview {
         self.nodes.get(&id)?.image.as_ref()?.as_ref().ok()
     }
 
-    /// How far a node's clock is ahead of the reference's, and how wrong that may be, in milliseconds.
+    /// How far a node's clock is ahead of the reference clock, and the margin of error, in milliseconds.
     pub fn clock_of(&self, id: NodeId) -> Option<(i64, i64)> {
         let (reference, reference_ahead) = self.reference_clock()?;
         let image = self.image_of(id)?;
@@ -711,7 +715,7 @@ impl Overview {
         Some((image.clock_ahead_ms - reference_ahead, error))
     }
 
-    /// Committed entries of the metadata log that a node is known to lack.
+    /// The number of committed entries of the metadata log that a node is known to lack.
     pub fn behind(&self, id: NodeId) -> Option<i64> {
         let high_watermark = self.quorum.as_ref().ok()?.high_watermark.get();
         let node = self.nodes.get(&id)?;

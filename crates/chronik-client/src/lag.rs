@@ -1,9 +1,9 @@
 //! A consumer group's lag, as the commands and the console show it.
 //!
-//! A group reads the partitions that it has committed an offset for, and those that a member owns. One
-//! without a commit counts from its log start, because the consumer's `auto.offset.reset` is unknown.
-//! A share group's lag comes from the brokers, which know the finished records after its start offset.
-//! Deleted records never count. Absent: the requests, which the callers make.
+//! A group's partitions are those for which it has committed an offset, and those assigned to a member. The lag of a
+//! partition without a commit counts from its log start offset, because the consumer's `auto.offset.reset` is unknown.
+//! A share group's lag comes from the brokers, which know which records after its start offset are finished. Deleted
+//! records never count. Absent: the requests, which the callers make.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use chronik_types::{Offset, PartitionId};
 
 use crate::{GroupMember, GroupOffsets};
 
-/// A partition by its topic's name.
+/// A topic name and a partition id.
 pub type NamedPartition = (String, PartitionId);
 
 /// The ends of a partition's log. Each is `None` while no leader reports it.
@@ -54,7 +54,7 @@ pub struct Progress<'a> {
     pub is_shared: bool,
     /// The lag of a share group, if the brokers report it.
     pub reported_lag: Option<i64>,
-    /// `None` if the partition does not exist, or the user may not describe it.
+    /// The log's bounds, or `None` if the partition does not exist or the user may not describe it.
     pub bounds: Option<LogBounds>,
 }
 
@@ -126,7 +126,7 @@ pub fn set_bounds(partitions: &mut [Progress<'_>], bounds: &BTreeMap<NamedPartit
     }
 }
 
-/// The unread records of a group; `None` if those of an existing partition are unknown.
+/// The total of a group's unread records, or `None` if the lag of an existing partition is unknown.
 pub fn total(partitions: &[Progress<'_>]) -> Option<i64> {
     let mut existing = partitions
         .iter()

@@ -1,11 +1,10 @@
 //! A small Kafka client for the command line, tests, checks and simulation.
 //!
-//! [`Connection`] speaks to one node, [`Client`] to a cluster; [`Producer`], [`TransactionalProducer`]
-//! and [`Fetcher`] write and read on top of it. Sockets come from the seam and time from tokio, so the same code runs
-//! under simulation, and nothing here depends on hash order, or on a random number outside TLS, SCRAM
-//! and the member id of a [`ShareConsumer`].
-//! Keeps I14 towards the server: frames, arrays and uncompressed batches are bounded.
-//! [`Membership`] has the requests of a group member. Absent: a consumer that rebalances by itself.
+//! [`Connection`] talks to one node, and [`Client`] to a cluster; [`Producer`], [`TransactionalProducer`] and
+//! [`Fetcher`] write and read on top of it. Sockets come from `chronik-io` and time from tokio, so the same code runs
+//! under simulation. Nothing here depends on hash order, and only TLS, SCRAM and the member id of a [`ShareConsumer`]
+//! use random numbers. The client maintains I14 for the server's responses: frames, arrays and uncompressed batches are
+//! bounded. [`Membership`] has the requests of a group member. Absent: a consumer that rebalances by itself.
 
 mod backoff;
 mod client;

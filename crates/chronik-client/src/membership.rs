@@ -1,4 +1,5 @@
-//! The requests of one member of a consumer group. `consumer` has those of KIP-848; the classic protocol is:
+//! The requests of one member of a consumer group. The `consumer` module has the requests of KIP-848; the classic
+//! protocol is:
 //!
 //! ```text
 //! FindCoordinator ─► JoinGroup ─► SyncGroup ─► OffsetFetch ─► OffsetCommit, Heartbeat ─► LeaveGroup
@@ -40,19 +41,19 @@ const PROTOCOL_TYPE: &str = "consumer";
 pub struct Membership {
     group: String,
     options: MembershipOptions,
-    /// Empty until the coordinator has issued one.
+    /// Empty until the coordinator has issued a member id.
     member_id: String,
     commit_version: i16,
 }
 
-/// What a member joins with.
+/// The settings with which a member joins its group.
 #[derive(Clone, Debug)]
 pub struct MembershipOptions {
-    /// The topics that it subscribes to.
+    /// The topics that the member subscribes to.
     pub topics: Vec<String>,
-    /// The assignors that it supports, the preferred one first.
+    /// The assignors that the member supports, the preferred one first.
     pub assignors: Vec<Assignor>,
-    /// The session timeout, which is also its rebalance timeout.
+    /// The session timeout, which is also used as the rebalance timeout.
     pub timeout: Duration,
 }
 
@@ -62,7 +63,7 @@ pub struct Generation {
     /// The generation id.
     pub id: i32,
     assignor: Assignor,
-    /// The topics of each member, by member id. Only the group leader receives them.
+    /// The subscribed topics of each member, by member id. Only the group leader receives them.
     subscriptions: Vec<(String, BTreeSet<String>)>,
 }
 
@@ -106,7 +107,7 @@ impl Membership {
         Some(self.member_id.as_str()).filter(|id| !id.is_empty())
     }
 
-    /// After UNKNOWN_MEMBER_ID: the next join is that of a new member.
+    /// Clears the member id after UNKNOWN_MEMBER_ID, so that the next JoinGroup joins as a new member.
     pub fn forget_member_id(&mut self) {
         self.member_id.clear();
     }
@@ -125,7 +126,7 @@ impl Membership {
         })
     }
 
-    /// Connects to the group's coordinator, as any broker names it.
+    /// Finds the group's coordinator through any broker, and connects to it.
     pub fn connect<'a>(
         &'a self,
         client: &'a Client,
@@ -191,8 +192,8 @@ impl Membership {
         })
     }
 
-    /// Returns this member's partitions. `counts` has the number of partitions of each topic in
-    /// [`Generation::topics_to_assign`] that exists.
+    /// Sends SyncGroup and returns this member's partitions. `counts` has the number of partitions of each existing
+    /// topic in [`Generation::topics_to_assign`].
     pub fn sync<'a>(
         &'a self,
         coordinator: &'a Connection,
@@ -243,7 +244,7 @@ impl Membership {
         })
     }
 
-    /// The committed offsets of these partitions; those without one are left out. Fails with
+    /// Fetches the committed offsets of these partitions, and omits partitions without a commit. Fails with
     /// UNSTABLE_OFFSET_COMMIT while a transaction has a pending offset.
     pub fn fetch_offsets<'a>(
         &'a self,
@@ -354,7 +355,7 @@ impl Membership {
         })
     }
 
-    /// Leaves the group, so that the others need not wait for the session to expire.
+    /// Leaves the group, so that the other members need not wait for the session to expire.
     pub fn leave<'a>(
         &'a self,
         coordinator: &'a Connection,
@@ -384,7 +385,7 @@ fn by_topic<'a, T>(
     topics.into_iter()
 }
 
-/// A message of the consumer protocol in version 0, preceded by that version.
+/// Encodes a message of the consumer protocol in version 0, prefixed with that version.
 fn encode(api: ApiKey, message: &impl Message) -> Result<Bytes, ClientError> {
     let mut encoder = Encoder::new();
     let encoded = encoder.write(&0_i16);
@@ -393,7 +394,7 @@ fn encode(api: ApiKey, message: &impl Message) -> Result<Bytes, ClientError> {
     Ok(encoder.finish().into_bytes())
 }
 
-/// Later versions of a subscription only add fields at the end.
+/// Decodes a subscription of any version as version 0, because later versions only append fields.
 fn subscribed_topics(metadata: &Bytes) -> Result<BTreeSet<String>, DecodeError> {
     let mut decoder = Decoder::new(metadata.clone(), Limits::default());
     let _version: i16 = decoder.read()?;

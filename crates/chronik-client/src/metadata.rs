@@ -1,7 +1,7 @@
-//! What the client knows about the cluster: nodes, topics, and who leads.
+//! The client's cached metadata: nodes, topics and partition leaders.
 //!
-//! It is what some node said some time ago, so every use of it may turn out to be stale.
-//! Absent: any expiry; it is asked again when something fails.
+//! The metadata comes from an earlier response of one node, so it may be stale whenever it is used. Absent: expiry; the
+//! metadata is requested again when a request fails.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use chronik_protocol::generated::metadata_response::{
 };
 use chronik_types::{CollectBTree, ErrorCode, LeaderEpoch, NodeId, PartitionId, TopicId};
 
-/// A cluster as far as it was asked about.
+/// A cluster's metadata, limited to the topics that were requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
-    /// Its id.
+    /// The cluster id.
     pub id: Option<String>,
-    /// The node that answers for the controller.
+    /// The node that the Metadata response names as the controller.
     pub controller: Option<NodeId>,
-    /// The nodes alive.
+    /// The live brokers.
     pub brokers: BTreeMap<NodeId, Broker>,
-    /// The topics asked about that exist.
+    /// The requested topics that exist.
     pub topics: BTreeMap<String, Topic>,
 }
 
@@ -29,16 +29,16 @@ pub struct Cluster {
 pub struct Broker {
     /// `host:port` for clients; IPv6 in brackets.
     pub addr: String,
-    /// Its rack.
+    /// The broker's rack.
     pub rack: Option<String>,
 }
 
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its id, where the server knows ids.
+    /// The topic id, if the server supports topic ids.
     pub id: Option<TopicId>,
-    /// Whether Kafka calls it internal.
+    /// Whether it is an internal topic.
     pub internal: bool,
     /// Its partitions.
     pub partitions: BTreeMap<PartitionId, Partition>,
@@ -47,21 +47,21 @@ pub struct Topic {
 /// A partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
-    /// Who leads.
+    /// The leader, if there is one.
     pub leader: Option<NodeId>,
-    /// Since which election.
+    /// The leader epoch.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Who holds it, the preferred leader first.
+    /// The replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// Who of them is in sync.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
-    /// Who of them is not there.
+    /// The offline replicas.
     pub offline: Vec<NodeId>,
 }
 
 impl Cluster {
-    /// Takes over an answer, and gives back the topics in it that failed. Topics it does not
-    /// mention stay.
+    /// Applies a Metadata response, and returns the topics in it that have an error. Topics that the response does not
+    /// mention are kept.
     pub(crate) fn update(&mut self, response: &MetadataResponse) -> Vec<(String, ErrorCode)> {
         self.id = response.cluster_id.as_ref().map(ToString::to_string);
         self.controller = node(response.controller_id);

@@ -1,7 +1,8 @@
-//! Connections by address: made when needed, negotiated once, replaced when they have ended.
+//! A pool of connections by address. Each is opened on demand, negotiates its API versions once, and is replaced after
+//! it closes.
 //!
-//! Callers that want the same node wait for one attempt together; other nodes are not held up.
-//! A pool belongs to one kind of traffic, so that nothing waits behind a long poll.
+//! Callers that need the same node share one connection attempt, which does not block callers of other nodes. Each kind
+//! of traffic has its own pool, so that no request waits behind a long poll.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,12 +26,13 @@ impl Pool {
         }
     }
 
-    /// A connection that was open a moment ago, to the node that advertises the address.
+    /// Returns a connection to the node that advertises `addr`. It was open when last checked.
     pub(crate) async fn get(&self, addr: &str) -> Result<Connection, ClientError> {
         self.connect(addr, true).await
     }
 
-    /// Unless it `is_for_node`, any node of the cluster will do.
+    /// Returns a connection to `addr`. With `is_for_node`, the peer must be the node that advertises this address;
+    /// otherwise any node of the cluster is accepted.
     pub(crate) async fn connect(
         &self,
         addr: &str,

@@ -1,13 +1,13 @@
-//! Writing records: batched by partition, acknowledged one by one.
+//! A producer that batches records by partition and reports a result for each record.
 //!
 //! ```text
 //! send ─► budget of bytes ─► the partition's lane ─► batch ─► window of 1..=5 in flight ─► Delivery
 //! ```
-//! Keeps, per partition: records are written in the order of the calls to `send`; with
-//! idempotence none is written twice, whatever is tried again. A failure says whether the record
-//! may have been written all the same. Without idempotence and with more than one batch in
-//! flight, trying again may reorder or repeat batches, as in Kafka.
-//! Absent: splitting a batch that the server finds too large.
+//! Guarantees, per partition: records are written in the order of the calls to `send`, and with
+//! idempotence no retry writes a record twice. A failure reports whether the record may have been
+//! written anyway. Without idempotence and with more than one batch in flight, retries may reorder
+//! or duplicate batches, as in Kafka.
+//! Absent, unless `splits_batches` is set: splitting a batch that the server rejects as too large.
 
 mod lane;
 mod partitioner;
@@ -35,14 +35,14 @@ use lane::Lane;
 use partitioner::Rotation;
 pub use partitioner::partition_for_key;
 
-/// What an acknowledgement means.
+/// The `acks` setting: when the broker acknowledges a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Acks {
-    /// There is none.
+    /// The broker sends no acknowledgement.
     None,
-    /// The leader has it.
+    /// The leader has the batch.
     Leader,
-    /// All in-sync replicas have it.
+    /// All in-sync replicas have the batch.
     #[default]
     All,
 }
@@ -60,32 +60,32 @@ impl Acks {
 /// How a producer behaves.
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
-    /// What an acknowledgement means; idempotence needs all.
+    /// When the broker acknowledges a batch. Idempotence requires `Acks::All`.
     pub acks: Acks,
-    /// Whether the server drops what is sent twice and refuses what comes out of order.
+    /// Whether the server drops duplicate batches and rejects batches that arrive out of order.
     pub idempotent: bool,
     /// How batches are compressed.
     pub codec: Codec,
-    /// The size from which a batch takes no more records, before compression.
+    /// The uncompressed size at which a batch is full.
     pub batch_bytes: usize,
-    /// Whether a batch that is too large for its topic is split. Nothing is then sent behind a batch that is larger than
-    /// any that the partition has accepted.
+    /// Whether a batch that is too large for its topic is split. If so, a batch that is larger than any that the
+    /// partition has accepted must be acknowledged before the next is sent.
     pub splits_batches: bool,
     /// How long a batch waits for more records.
     pub linger: Duration,
-    /// Batches of one partition under way at once, 1 to 5.
+    /// The maximum number of in-flight batches per partition, from 1 to 5.
     pub in_flight: usize,
-    /// Bytes of records that wait or are under way; beyond it `send` waits.
+    /// The maximum size of all queued and in-flight records. At this limit, `send` waits.
     pub buffer_bytes: u32,
-    /// How long a batch is tried.
+    /// How long a batch is retried.
     pub delivery_timeout: Duration,
     /// Whether a topic that does not exist may be created by the server.
     pub missing: IfMissing,
 }
 
 impl Default for ProducerOptions {
-    /// Idempotent, acknowledged by all, not compressed, batches of 64 KiB without waiting, 5 in
-    /// flight, 32 MiB in all, tried for 2 minutes, no topic created.
+    /// Idempotent, `acks=all`, no compression, batches of 64 KiB, no linger, 5 batches in flight, a buffer of 32 MiB, a
+    /// delivery timeout of 2 minutes, and no topic creation.
     fn default() -> Self {
         Self {
             acks: Acks::All,
@@ -105,18 +105,18 @@ impl Default for ProducerOptions {
 /// A record to write.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ProducerRecord {
-    /// When it happened.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// What partitioning and compaction go by.
+    /// The key, which is used for partitioning and compaction.
     pub key: Option<Bytes>,
-    /// The payload; `None` deletes the key where the topic is compacted.
+    /// The payload. In a compacted topic, `None` is a tombstone.
     pub value: Option<Bytes>,
     /// Headers in order.
     pub headers: Vec<RecordHeader>,
 }
 
 impl ProducerRecord {
-    /// What it counts against the buffer.
+    /// The number of bytes that the record reserves in the producer's buffer.
     fn cost(&self) -> usize {
         let header = |h: &RecordHeader| h.key.len() + h.value.as_ref().map_or(0, Bytes::len) + 64;
         let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
@@ -128,20 +128,20 @@ impl ProducerRecord {
 /// A record that was written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Delivered {
-    /// In which partition.
+    /// The partition that it was written to.
     pub partition: PartitionId,
-    /// Where; `None` without acknowledgements, or for a repetition the server no longer knows.
+    /// The record's offset. `None` with `acks=0`, or for a duplicate whose offset the server no longer knows.
     pub offset: Option<Offset>,
-    /// The time that the server gave it, where it does that.
+    /// The timestamp that the server assigned, if the topic uses `LogAppendTime`.
     pub log_append_time: Option<Timestamp>,
 }
 
-/// A record whose writing was not acknowledged.
+/// The error of a record whose write was not acknowledged.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SendError {
-    /// Why.
+    /// The cause of the failure.
     pub cause: ClientError,
-    /// Whether it may be in the log all the same.
+    /// Whether the record may be in the log anyway.
     pub maybe_written: bool,
 }
 
@@ -158,7 +158,7 @@ impl fmt::Display for SendError {
 
 impl std::error::Error for SendError {}
 
-/// The result of one record, when it is there.
+/// A future that resolves to the result of one record.
 #[derive(Debug)]
 pub struct Delivery(oneshot::Receiver<Result<Delivered, SendError>>);
 
@@ -175,16 +175,16 @@ impl Future for Delivery {
     }
 }
 
-/// A record on its way.
+/// A record that waits to be batched.
 #[derive(Debug)]
 struct Queued {
     record: ProducerRecord,
     done: oneshot::Sender<Result<Delivered, SendError>>,
-    /// Its part of the buffer.
+    /// The record's reservation in the producer's buffer.
     permit: OwnedSemaphorePermit,
 }
 
-/// What all lanes of a producer share.
+/// The state that all lanes of a producer share. A lane is the task that sends to one partition.
 #[derive(Debug)]
 struct Core {
     client: Client,
@@ -202,7 +202,7 @@ impl Core {
     }
 }
 
-/// What the Produce requests of a transactional producer carry.
+/// The transactional id and protocol version for the Produce requests of a transactional producer.
 #[derive(Clone, Debug)]
 pub(crate) struct Transactional {
     pub(crate) id: String,
@@ -223,8 +223,8 @@ impl ProducerOptions {
     }
 }
 
-/// Writes records. What was sent before it is dropped is still written if the runtime lives;
-/// [`Self::flush`] waits for that.
+/// Writes records. After the producer is dropped, the records already passed to it are still written as long as the
+/// runtime runs; [`Self::flush`] waits for them.
 #[derive(Debug)]
 pub struct Producer {
     core: Arc<Core>,
@@ -233,7 +233,7 @@ pub struct Producer {
     topics: Mutex<BTreeMap<String, Known>>,
 }
 
-/// What choosing a partition needs.
+/// The per-topic state for choosing a partition.
 #[derive(Debug)]
 struct Known {
     count: i32,
@@ -241,7 +241,7 @@ struct Known {
 }
 
 impl Producer {
-    /// Starts a producer; an idempotent one asks for its id now.
+    /// Starts a producer. An idempotent producer requests its producer id here.
     pub fn new(
         client: Client,
         options: ProducerOptions,
@@ -296,14 +296,14 @@ impl Producer {
         self.core.failure.lock().clone()
     }
 
-    /// The producer's id, if it is idempotent. A partition that failed continues with another.
+    /// The producer's id, if it is idempotent. After a fatal error, the affected partition continues with a new id.
     pub fn identity(&self) -> Option<ProducerIdentity> {
         self.core.identity
     }
 
-    /// Takes a record; waits while the buffer is full. Without a partition the key decides as
-    /// in Kafka, and without a key partitions take turns. The result comes with the [`Delivery`];
-    /// it may be dropped.
+    /// Queues a record, and waits while the buffer is full. If `partition` is `None`, the key selects it as in Kafka,
+    /// and records without a key rotate through the partitions. The returned [`Delivery`] resolves to the result, and
+    /// may be dropped.
     pub async fn send(
         &self,
         topic: &str,
@@ -331,9 +331,9 @@ impl Producer {
         Ok(Delivery(delivery))
     }
 
-    /// Waits until every record so far has its result.
+    /// Waits until every record queued so far has its result.
     pub async fn flush(&self) {
-        // All of the buffer is free only when nothing is under way.
+        // The whole buffer is free only when no record is queued or in flight.
         let _all = self
             .buffer
             .acquire_many(self.core.options.buffer_bytes)
@@ -343,7 +343,7 @@ impl Producer {
     fn open_lane(&self, topic: &str, partition: PartitionId) -> mpsc::UnboundedSender<Queued> {
         let (sender, records) = mpsc::unbounded_channel();
         let lane = Lane::new(Arc::clone(&self.core), topic, partition, records);
-        // A panic drops the senders of all results, which their receivers see.
+        // A panic in the lane drops the senders of all its results, so each `Delivery` fails.
         let core = Arc::clone(&self.core);
         let on_panic = move || core.record_failure(&ClientError::Stopped);
         drop(task::spawn_isolated(lane.run(), on_panic));

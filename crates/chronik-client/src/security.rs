@@ -1,7 +1,7 @@
 //! How a connection is encrypted and authenticated.
 //!
-//! Passwords and tokens are [`Secret`]s, which have no `Display` and a `Debug` without their text.
-//! Absent: reading files and variables, and fetching OAuth tokens, which the caller does; Kerberos.
+//! Passwords and tokens are [`Secret`]s, which have no `Display`, and whose `Debug` hides the text. Absent: Kerberos;
+//! and reading files or environment variables and fetching OAuth tokens, which the caller does.
 
 mod error;
 pub(crate) mod scram;
@@ -74,7 +74,7 @@ pub enum Sasl {
     },
     /// `AWS_MSK_IAM`, the mechanism of Amazon MSK.
     AwsMskIam {
-        /// Supplies the only message of each login.
+        /// Supplies the signed message, which is the only message of each login.
         signer: Arc<dyn HostSigner>,
     },
 }
@@ -114,13 +114,13 @@ pub trait TokenSource: fmt::Debug + Send + Sync {
 /// Why a [`TokenSource`] has no token.
 #[derive(Clone, Debug)]
 pub struct TokenError {
-    /// The cause, without a secret.
+    /// The cause. It contains no secret.
     pub message: String,
     /// Whether a later attempt may succeed.
     pub is_retriable: bool,
 }
 
-/// One token for all logins.
+/// A fixed token that is used for all logins.
 impl TokenSource for Secret {
     fn token(&self) -> BoxFuture<'_, Result<Secret, TokenError>> {
         Box::pin(std::future::ready(Ok(self.clone())))

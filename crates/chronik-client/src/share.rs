@@ -4,8 +4,8 @@
 //! heartbeat task ─► assignment ─ by leader ─► ShareFetch (one per session) ─► poll ─► accept
 //!                                                 ▲──────── acknowledgements ──────────┘
 //! ```
-//! Keeps: only [`ShareConsumer::accept`] accepts a record; the others of a poll are released. Each
-//! session has its own connection, so the broker releases the records of a session that is dropped.
+//! Guarantees: only [`ShareConsumer::accept`] accepts records; the rest of a poll's are released.
+//! Each session has its own connection, so the broker releases the records of a dropped session.
 //! Absent: rejecting records, renewing locks, retrying acknowledgements.
 
 mod acquired;
@@ -30,10 +30,10 @@ use self::session::{Flight, Session};
 use crate::backoff::Retry;
 use crate::{Client, ClientError, FetchedRecord};
 
-/// A partition as the requests of share groups identify it.
+/// A topic id and a partition id, by which share group requests identify a partition.
 type Key = (Uuid, PartitionId);
 
-/// The group and the member, as every request carries them.
+/// The group id and the member id, which every request carries.
 #[derive(Clone, Debug)]
 struct Identity {
     group: Str,
@@ -43,10 +43,10 @@ struct Identity {
 /// How many records a poll acquires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Acquire {
-    /// About this many from each leader, in whole batches; all leaders are read at the same time.
+    /// About this many records from each leader, in whole batches. All leaders are read concurrently.
     About(u32),
-    /// At most this many, from one leader at a time. For a caller that stops early, because every
-    /// release counts towards the delivery limit. ShareFetch v1 still acquires whole batches.
+    /// At most this many records, from one leader at a time. This suits a caller that stops early, because every
+    /// released record counts towards its delivery limit. ShareFetch v1 still acquires whole batches.
     AtMost(u32),
 }
 
@@ -59,7 +59,7 @@ pub struct ShareConsumer {
     names: BTreeMap<Uuid, Arc<str>>,
     /// The sessions without a request in flight, by the leader's address.
     idle: BTreeMap<String, Session>,
-    /// The oldest first, so that a fast leader cannot starve a slow one.
+    /// The requests in flight, the oldest first, so that a fast leader cannot starve a slow one.
     flights: VecDeque<Flight>,
     /// The leader whose records the last poll returned.
     polled: Option<String>,
@@ -76,7 +76,7 @@ impl std::fmt::Debug for ShareConsumer {
 }
 
 impl ShareConsumer {
-    /// Starts to join the group. A failure to join is returned by [`Self::poll`].
+    /// Starts joining the group. A failure to join is returned by [`Self::poll`].
     pub fn join(client: Client, group: &str, topics: Vec<String>) -> Self {
         let identity = Identity {
             group: group.into(),
@@ -106,7 +106,7 @@ impl ShareConsumer {
         })
     }
 
-    /// Acknowledges the records of the last poll, and waits for more. It may be cancelled.
+    /// Acknowledges the records of the last poll, and waits for more. The future is safe to cancel.
     pub fn poll(
         &mut self,
         acquire: Acquire,
@@ -137,7 +137,8 @@ impl ShareConsumer {
         })
     }
 
-    /// Accepts the first `count` records of the last poll. The next poll or the close sends this.
+    /// Accepts the first `count` records of the last poll. The acknowledgement is sent by the next poll, commit or
+    /// close.
     pub fn accept(&mut self, count: usize) {
         let polled = self.polled.as_ref();
         if let Some(session) = polled.and_then(|leader| self.idle.get_mut(leader)) {
@@ -152,7 +153,7 @@ impl ShareConsumer {
             let Some(session) = polled.and_then(|leader| self.idle.remove(&leader)) else {
                 return Ok(());
             };
-            // `receive` takes the next response of any leader, so the other requests wait aside.
+            // `receive` takes the next response from any leader, so the other in-flight requests are removed meanwhile.
             let others = std::mem::take(&mut self.flights);
             self.flights.push_back(session.acknowledge(&self.identity));
             let received = self.receive().await;
@@ -162,7 +163,8 @@ impl ShareConsumer {
         })
     }
 
-    /// Why accepted records may be delivered again, if that has happened since the last call.
+    /// Takes the error of an acknowledgement that failed since the last call. Its accepted records may be delivered
+    /// again.
     pub fn take_acknowledgement_error(&mut self) -> Option<ClientError> {
         self.acknowledgement_error.take()
     }
@@ -176,7 +178,7 @@ impl ShareConsumer {
                     while let Some((_, session)) = self.idle.pop_first() {
                         self.flights.push_back(session.close(&self.identity));
                     }
-                    // Only failed acknowledgements matter now, and `receive` stores those.
+                    // Only failed acknowledgements matter now, and `receive` stores their error.
                     let _ = self.receive().await;
                 }
             };
@@ -188,7 +190,7 @@ impl ShareConsumer {
                     after: timeout,
                 });
             }
-            // After a failure the membership expires by itself.
+            // If leaving fails, the membership expires by itself.
             let leaving = self.heartbeat.leave(&self.client, &self.identity);
             let _ = tokio::time::timeout(timeout, leaving).await;
             self.acknowledgement_error.map_or(Ok(()), Err)
@@ -222,7 +224,8 @@ impl ShareConsumer {
         for (leader, session) in std::mem::take(&mut self.idle) {
             match wanted.get(&leader) {
                 None => self.flights.push_back(session.close(&self.identity)),
-                // A ShareFetch also fetches every partition that it acknowledges.
+                // A ShareFetch also fetches every partition that it acknowledges, so all of these must still be wanted
+                // from this leader.
                 Some(keys) if session.acquired.is_within(keys) && is_parallel => {
                     let flight = session.fetch(&self.identity, keys, acquire);
                     self.flights.push_back(flight);
@@ -256,7 +259,7 @@ impl ShareConsumer {
         outcome
     }
 
-    /// The records of the next response. At least one request is in flight.
+    /// Waits for the next response and returns its records. At least one request must be in flight.
     async fn receive(&mut self) -> Result<Vec<FetchedRecord>, ClientError> {
         let (index, response) = poll_fn(|context| {
             for (index, flight) in self.flights.iter_mut().enumerate() {

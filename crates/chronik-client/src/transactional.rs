@@ -5,9 +5,9 @@
 //!                                 └─ a failure ─► Abortable ─ abort ─┘
 //! any state ─ a coordinator rejects the epoch ─► Fenced
 //! ```
-//! A transaction commits only if all its records and offsets were acknowledged. In the first protocol
-//! the epoch is bumped (KIP-360) after a failure, because sequence numbers may have a gap, and after an
-//! EndTxn without a response, which could otherwise arrive late and end the next transaction.
+//! A transaction commits only if all its records and offsets were acknowledged. Transaction protocol
+//! V1 bumps the epoch (KIP-360) in two cases: after a failure, because sequence numbers may have a
+//! gap, and after an EndTxn without a response, which could arrive late and end the next transaction.
 //! Absent: choosing partitions, and two-phase commit (KIP-939).
 
 mod error;
@@ -36,7 +36,7 @@ pub struct TransactionOptions {
     pub protocol: Option<TransactionVersion>,
     /// How long a transaction may be open before the coordinator aborts it.
     pub timeout: Duration,
-    /// How records are written; must be idempotent.
+    /// The options for writing records, which must enable idempotence.
     pub producer: ProducerOptions,
 }
 
@@ -51,7 +51,8 @@ impl Default for TransactionOptions {
     }
 }
 
-/// The consumer whose offsets a transaction commits. The group coordinator rejects a stale one (KIP-447).
+/// The consumer whose offsets a transaction commits. The group coordinator rejects the commit if this metadata is stale
+/// (KIP-447).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupMetadata {
     /// The group id.
@@ -82,10 +83,10 @@ pub struct TransactionalProducer {
     session: Session,
     producer: Producer,
     state: State,
-    /// In the first protocol: what the coordinator has added to the open transaction.
+    /// The partitions and groups that the coordinator has added to the open transaction. Used only in protocol V1.
     partitions: BTreeSet<(String, PartitionId)>,
     groups: BTreeSet<String>,
-    /// In the first protocol: whether the next transaction needs a new epoch.
+    /// Whether the next transaction needs a new epoch. Used only in protocol V1.
     needs_epoch_bump: bool,
 }
 
@@ -160,8 +161,8 @@ impl TransactionalProducer {
         self.session.protocol
     }
 
-    /// Adds partitions to the transaction with one request, where [`Self::send`] would use one for
-    /// each. The second protocol needs no request.
+    /// Adds partitions to the transaction in one request, whereas [`Self::send`] would send one request per partition.
+    /// Protocol V2 needs no request.
     pub fn add_partitions<'a>(
         &'a mut self,
         partitions: &'a [(String, PartitionId)],
@@ -182,7 +183,7 @@ impl TransactionalProducer {
         })
     }
 
-    /// Queues a record. If its [`Delivery`] fails, so does the commit; the delivery may be dropped.
+    /// Queues a record. If its [`Delivery`] fails, the commit fails too, so the caller may drop the `Delivery`.
     pub async fn send(
         &mut self,
         topic: &str,
@@ -218,7 +219,7 @@ impl TransactionalProducer {
         })
     }
 
-    /// Waits until every record so far has its result.
+    /// Waits until every record queued so far has its result.
     pub async fn flush(&self) {
         self.producer.flush().await;
     }
@@ -260,7 +261,8 @@ impl TransactionalProducer {
                 Ok(())
             }
             State::Open => match self.producer.failure() {
-                // A leader also rejects the epoch after a timeout; the abort finds out which it was.
+                // A leader rejects the epoch both of a fenced producer and after a transaction timeout. The abort
+                // reveals which of the two happened.
                 Some(cause) => Err(self.require_abort(cause)),
                 None => Ok(()),
             },
@@ -339,7 +341,7 @@ impl TransactionalProducer {
     }
 }
 
-/// Whether the coordinator refused a commit for a reason that a retry does not remove.
+/// Whether the coordinator rejected a commit with an error that is not retriable.
 fn is_definite(error: &ClientError) -> bool {
     error.code().is_some_and(|code| !code.is_retriable())
 }

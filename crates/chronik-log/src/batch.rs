@@ -6,7 +6,7 @@
 //! 43 producer id i64  51 producer epoch i16      53 base sequence i32    57 count i32
 //! ```
 //!
-//! Everything before the attributes lies outside the CRC, so a leader can place a batch without
+//! The fields before the attributes are not covered by the CRC, so a leader can assign the offset and epoch without
 //! touching the rest. Absent: validation of records, which happens before a batch gets here.
 
 use bytes::{Bytes, BytesMut};
@@ -15,12 +15,12 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 /// Bytes of a batch header.
 pub(crate) const HEADER_BYTES: usize = 61;
-/// Bytes in front of what the length field counts.
+/// The size of the base offset and length fields, which the length does not include.
 const LENGTH_ENDS: usize = 12;
-/// Where the part begins that the CRC covers.
+/// The position of the attributes, where the range covered by the CRC begins.
 pub(crate) const ATTRIBUTES_AT: usize = 21;
 
-/// What the log reads of a batch.
+/// The fields of a batch header that the log uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Header {
     pub(crate) base_offset: Offset,
@@ -94,23 +94,23 @@ impl Header {
         self.last_offset().next()
     }
 
-    /// Whether its records are of a transaction.
+    /// Whether the batch belongs to a transaction.
     pub(crate) fn is_transactional(&self) -> bool {
         self.attributes & 0x10 != 0
     }
 
-    /// Whether it carries a marker instead of records of clients.
+    /// Whether this is a control batch, which holds a marker instead of client records.
     pub(crate) fn is_control(&self) -> bool {
         self.attributes & 0x20 != 0
     }
 
-    /// Whether the batch's own checksum fits its bytes.
+    /// Whether the CRC in the header matches the batch's bytes.
     pub(crate) fn checksum_fits(&self, batch: &[u8]) -> bool {
         batch.len() == self.size && checksum(&batch[ATTRIBUTES_AT..]) == self.crc
     }
 }
 
-/// What a leader writes into a batch.
+/// The header fields that a leader assigns to a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Assignment {
     pub(crate) base_offset: Offset,
@@ -119,24 +119,24 @@ pub(crate) struct Assignment {
     pub(crate) stamp: Option<i64>,
 }
 
-/// Whole batches on their way to disk: as they came, or one batch whose header was rewritten. The
-/// records of a client's batch stay where the socket put them.
+/// Complete batches to be written: either unchanged batches, or one batch with a rewritten header. The records of a
+/// client's batch are not copied out of the receive buffer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Batches {
-    /// A rewritten header or nothing, and the rest.
+    /// The rewritten header, which is empty for unchanged batches, and the remaining bytes.
     pieces: [Bytes; 2],
 }
 
 impl Batches {
-    /// Batches as a leader placed them.
+    /// Wraps batches whose offsets and epochs a leader has already assigned.
     pub(crate) fn verbatim(batches: Bytes) -> Self {
         Self {
             pieces: [Bytes::new(), batches],
         }
     }
 
-    /// One batch, given its place. Base offset and leader epoch lie outside its checksum; a stamp
-    /// does not.
+    /// Writes the assigned fields into a copy of one batch's header. The CRC does not cover the base offset and leader
+    /// epoch, so it is recomputed only if a timestamp is set.
     pub(crate) fn placed(batch: &Bytes, place: Assignment) -> Self {
         let mut head = BytesMut::from(&batch[..HEADER_BYTES]);
         head[0..8].copy_from_slice(&place.base_offset.get().to_be_bytes());
@@ -162,7 +162,7 @@ impl Batches {
         &self.pieces
     }
 
-    /// Every batch: its header, and the bytes of that header and of its records.
+    /// Yields each batch's parsed header, with the bytes of its header and of its records.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Header, [&[u8]; 2])> {
         let [head, rest] = &self.pieces;
         let placed = Header::parse(head).map(|header| (header, [&head[..], &rest[..]]));
@@ -183,7 +183,7 @@ pub fn checksum(bytes: &[u8]) -> u32 {
     checksum_of(&[bytes])
 }
 
-/// CRC-32C of pieces, one after the other.
+/// The CRC-32C of the concatenated pieces.
 #[expect(clippy::cast_possible_truncation, reason = "a 32-bit checksum")]
 pub(crate) fn checksum_of(pieces: &[&[u8]]) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
@@ -193,8 +193,7 @@ pub(crate) fn checksum_of(pieces: &[&[u8]]) -> u32 {
     digest.finalize() as u32
 }
 
-/// The headers of consecutive whole batches in `bytes`, each with its position there. Ends at
-/// the first that is not whole.
+/// Yields the position and header of each consecutive batch in `bytes`. Stops at the first incomplete batch.
 pub(crate) fn headers(bytes: &[u8]) -> impl Iterator<Item = (usize, Header)> {
     let mut at = 0;
     std::iter::from_fn(move || {

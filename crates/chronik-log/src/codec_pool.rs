@@ -1,12 +1,12 @@
 //! The node's memory and threads for decompression and compression (decision 0015).
 //!
-//! Keeps I14. The size of a batch's records is known only once they are decompressed, so a job starts
-//! in the first of three lanes that may fit it, and starts again in the next if it exceeds that
-//! lane's limits. Each lane has its own memory and queue: a decompression bomb ends up in the last
-//! lane, and delays a job of another lane by no more than that lane's limit.
+//! Maintains I14. The size of a batch's records is known only once they are decompressed. So the pool has three lanes
+//! with increasing limits: a job starts in the first lane that it may fit in, and restarts in the next if it exceeds
+//! that lane's limits. Each lane has its own memory and queue. A decompression bomb therefore ends up in the last lane,
+//! and delays the jobs of another lane only until it reaches that lane's limit.
 //!
-//! Memory is held only while a job runs, and jobs run to completion without an await. In simulation
-//! they run on the caller's thread, so none ever waits.
+//! Memory is held only while a job runs, and jobs run to completion without an await. In simulation they run on the
+//! caller's thread, so no job ever waits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,17 +16,17 @@ use chronik_protocol::{BatchError, CodecDemand, CodecLimits};
 use chronik_types::Instant;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Decompressed bytes of a job on the caller's own thread: about a millisecond of gzip.
+/// The most bytes that a job may decompress on the caller's own thread: about a millisecond of gzip.
 const INLINE_BYTES: usize = 256 << 10;
-/// Decompressed bytes of a job in the first and in the second lane.
+/// The most bytes that a job may decompress in the first lane, and in the second lane.
 const SMALL_BYTES: usize = 4 << 20;
 const LARGE_BYTES: usize = 64 << 20;
-/// Requests that may wait for the last lane. Each holds request memory that others need.
+/// The most requests that may wait for the last lane. Each one holds request memory that other requests need.
 const LAST_LANE_QUEUE_MAX: usize = 16;
-/// A job in the last lane runs alone and may take this multiple of the pool: with the default
-/// budget that covers the largest zstd window, 128 MiB.
+/// A job in the last lane runs alone and may use this multiple of the pool's size. With the default budget, that covers
+/// the largest zstd window of 128 MiB.
 const OVERDRAFT: usize = 5;
-/// The least that such a job may take, which covers compression at any level.
+/// The lower bound of the memory limit in the last lane. It is enough for compression at any level.
 const OVERDRAFT_BYTES_MIN: usize = 16 << 20;
 
 /// The memory and the threads that codecs share. Cheap to clone.
@@ -44,9 +44,9 @@ struct Lane {
     total: usize,
     /// Every job reserves at least this, which limits the lane's threads.
     reservation_min: usize,
-    /// Of one job.
+    /// The limits of one job.
     limits: CodecLimits,
-    /// Requests that wait for `memory`, and how many may.
+    /// The number of requests that wait for `memory`, and the limit of that number.
     queued: AtomicUsize,
     queued_max: usize,
 }
@@ -93,19 +93,19 @@ impl CodecPool {
         }
     }
 
-    /// A pool of the same size with memory of its own, for a caller that must not wait for other jobs.
+    /// Creates a pool of the same size with its own memory, for a caller that must not wait for other jobs.
     pub(crate) fn separate(&self) -> Self {
         let bytes = self.lanes.iter().map(|lane| lane.total).sum();
         Self::new(self.clock.clone(), self.waits.clone(), bytes)
     }
 
-    /// Runs a short job on this thread if memory is free. `None` if it needs [`Self::run`].
+    /// Runs a short job on this thread if memory is free. Returns `None` if the job needs [`Self::run`].
     pub fn try_inline<T>(
         &self,
         demand: CodecDemand,
         job: impl FnOnce(CodecLimits) -> Result<T, BatchError>,
     ) -> Option<Result<T, BatchError>> {
-        // Records that compress four to one would exceed the limit and be decompressed twice.
+        // At a compression ratio of four to one, a larger input would exceed the limit and be decompressed twice.
         if demand.work_bytes > INLINE_BYTES / 4 {
             return None;
         }
@@ -127,8 +127,8 @@ impl CodecPool {
         job: impl Fn(CodecLimits) -> Result<T, BatchError> + Send + Sync + 'static,
     ) -> Result<Result<T, BatchError>, CodecPoolBusy> {
         let (pool, job) = (self.clone(), Arc::new(job));
-        // A connection does not poll its request while it writes to a slow client. In a task of its
-        // own, the job never keeps memory that it was granted meanwhile from others.
+        // A connection does not poll its request while it writes to a slow client. The job therefore runs in its own
+        // task, or memory granted during that time would be withheld from other jobs.
         task::detached(async move {
             for lane in pool.lanes_for(demand) {
                 let (permits, limits) = lane.grant(demand);
@@ -148,7 +148,7 @@ impl CodecPool {
         .await
     }
 
-    /// As [`Self::run`] for a caller that is on a blocking thread already. Waits without a deadline.
+    /// Like [`Self::run`], for a caller that is already on a blocking thread. Waits without a deadline.
     pub(crate) fn run_blocking<T>(
         &self,
         demand: CodecDemand,
@@ -212,7 +212,7 @@ impl Lane {
         self.limits.decompressed_bytes == usize::MAX
     }
 
-    /// The permits that a job reserves here, and its limits.
+    /// The number of permits that a job reserves in this lane, and the job's limits.
     fn grant(&self, demand: CodecDemand) -> (u32, CodecLimits) {
         let wanted = demand.memory(self.limits.decompressed_bytes);
         let reserved = wanted.clamp(self.reservation_min, self.total);

@@ -1,22 +1,22 @@
-//! Settings: of a partition's log (Kafka's topic configs) and of the node's log manager.
+//! The settings of a partition's log (Kafka's topic configs) and of the node's log manager.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Topic settings the log itself obeys, under Kafka's names.
+/// The topic settings that the log applies itself, under Kafka's names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogConfig {
     /// `segment.bytes`.
     pub segment_bytes: u64,
     /// `segment.ms`.
     pub segment_ms: u64,
-    /// `segment.jitter.ms`: the most by which a roll by age comes early.
+    /// `segment.jitter.ms`: the maximum time by which a time-based roll happens early.
     pub segment_jitter_ms: u64,
     /// `segment.index.bytes`: when an index would outgrow this the segment is rolled.
     pub segment_index_bytes: u64,
     /// `index.interval.bytes`: bytes of log between two index entries.
     pub index_interval_bytes: u64,
-    /// `retention.ms`; `None` keeps for ever.
+    /// `retention.ms`; `None` means no time limit.
     pub retention_ms: Option<u64>,
     /// `retention.bytes`; `None` is unbounded.
     pub retention_bytes: Option<u64>,
@@ -28,12 +28,12 @@ pub struct LogConfig {
     pub cleanup_compact: bool,
     /// `min.cleanable.dirty.ratio`, in millionths.
     pub min_cleanable_dirty_millionths: u32,
-    /// `min.compaction.lag.ms`: a segment with a younger record is left alone.
+    /// `min.compaction.lag.ms`: a segment with a record younger than this is not compacted.
     pub min_compaction_lag_ms: u64,
-    /// `max.compaction.lag.ms`: an older record is compacted whatever the ratio; `None` waits for
-    /// the ratio.
+    /// `max.compaction.lag.ms`: a record older than this is compacted regardless of the dirty ratio. With `None`, only
+    /// the ratio counts.
     pub max_compaction_lag_ms: Option<u64>,
-    /// `delete.retention.ms`: how long a tombstone is kept after compaction has met it.
+    /// `delete.retention.ms`: how long a tombstone is kept after compaction first processes it.
     pub delete_retention_ms: u64,
 }
 
@@ -58,73 +58,75 @@ impl Default for LogConfig {
     }
 }
 
-/// Whose clock a batch's timestamps come from.
+/// The source of a batch's timestamps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum TimestampType {
-    /// The producer's.
+    /// The producer's clock.
     #[default]
     CreateTime,
-    /// The broker's, at the append.
+    /// The broker's clock at the time of the append.
     LogAppendTime,
 }
 
 /// Settings of a [`crate::LogManager`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogManagerOptions {
-    /// Bytes of the first journal file of a new directory, small so that it is there at once.
+    /// The size of the first journal file of a new directory. It is small so that it is created quickly.
     pub journal_first_file_bytes: u64,
-    /// Bytes of every further journal file.
+    /// The size of every further journal file.
     pub journal_file_bytes: u64,
-    /// The most journal files of that size; at least 2. There may be two small ones besides.
+    /// The maximum number of full-size journal files; at least 2. There may be two small files in addition.
     pub journal_files_max: usize,
     /// The most payload bytes of one journal frame (a record larger than this has its own frame).
     pub journal_frame_bytes_max: usize,
-    /// Bytes of one log in one commit from which they bypass the journal; `None` journals everything. On a
-    /// saturated device a sixteenth of it can be enough.
+    /// If one log has at least this many bytes in a group commit, they bypass the journal; `None` journals everything.
+    /// On a saturated device, the threshold can drop to a sixteenth of this.
     pub bypass_bytes: Option<u64>,
-    /// The most bytes that the journal may take to absorb bursts; `None` absorbs none.
+    /// The size to which the journal may grow to absorb bursts; `None` disables burst absorption.
     pub burst_bytes: Option<u64>,
-    /// The load from which the journal absorbs it as a burst.
+    /// The write rate from which the journal treats the load as a burst.
     pub burst_bytes_per_second: u64,
     /// Journaled bytes after which a checkpoint begins, except in a burst.
     pub checkpoint_bytes: u64,
-    /// Bytes waiting for the journal beyond which [`crate::LogManager::wait_for_journal_space`] waits.
+    /// [`crate::LogManager::wait_for_journal_space`] waits while more than this many bytes are queued for the journal.
     pub pending_bytes_max: u64,
-    /// Without work for this long, a frame is written that covers the last window.
+    /// After this much idle time, the writer adds a frame that records the last group commit as durable.
     pub idle_cover: Duration,
-    /// The most log files kept open beyond those that must be.
+    /// The maximum number of open log files, apart from those that must stay open.
     pub open_files_max: usize,
-    /// Bytes appended to the whole node within which an append counts as recent (resident). The tail cache has a sixteenth of it.
+    /// An append counts as recent, and so as still in the page cache, until this many more bytes are appended on the
+    /// whole node. The tail cache gets a sixteenth of this size.
     pub recent_bytes: u64,
-    /// Whether recovery takes the logs that the journal cannot vouch for from their own files. Records may be missing.
+    /// Whether recovery rebuilds a log from its own files if the journal cannot prove that the log is complete. Records
+    /// may then be missing.
     pub salvages: bool,
-    /// Bytes of log after which a checkpoint also writes indexes and a producer snapshot.
+    /// After this many bytes are appended to a log, a checkpoint also writes its indexes and a producer snapshot.
     pub index_sync_bytes: u64,
-    /// Steps in which a file is truncated before it is unlinked.
-    /// On a real disk a multiple of the page cache's largest folio, 2 MiB with pages of 4 KiB.
+    /// The step size in which a file is truncated before it is unlinked. On a real disk this is a multiple of the page
+    /// cache's largest folio, which is 2 MiB with 4 KiB pages.
     pub delete_step_bytes: u64,
     /// Bytes of the [`crate::CodecPool`].
     pub codec_memory_bytes: usize,
-    /// Bytes of producer state beyond which producers expire early.
+    /// The memory limit for producer state, above which producers expire early.
     pub producer_memory_bytes: usize,
-    /// The logs that a start recovers at the same time.
+    /// The number of logs that are recovered concurrently at startup.
     pub recovery_threads: usize,
-    /// Whether the cleaner runs by itself; else only when [`crate::LogManager::clean`] asks.
+    /// Whether the cleaner runs automatically. Otherwise it runs only when [`crate::LogManager::clean`] is called.
     pub cleaner_enable: bool,
     /// `producer.id.expiration.check.interval.ms`: no producer of a recovered log expires for this long.
     pub producer_grace: Duration,
-    /// Bytes that a compaction, or the journal file of a recovery, leaves free on the disk.
+    /// The disk space that a compaction, or the journal file written by a recovery, must leave free.
     pub cleaner_free_bytes_min: u64,
-    /// Bytes that a further journal file leaves free on its disk.
+    /// The disk space that an additional journal file must leave free.
     pub journal_free_bytes_min: u64,
     /// Bytes at which a segment is rolled even if `segment.bytes` is larger.
     pub segment_bytes_max: u64,
-    /// What counts until [`crate::LogManager::set_maintenance`] says otherwise.
+    /// The initial maintenance settings, which [`crate::LogManager::set_maintenance`] replaces.
     pub upkeep: MaintenanceOptions,
 }
 
 impl LogManagerOptions {
-    /// The least room in the journal with which a burst is absorbed.
+    /// The minimum free journal space that is needed to absorb a burst.
     #[must_use]
     pub const fn burst_bytes_min(&self) -> u64 {
         self.checkpoint_bytes.saturating_mul(4)
@@ -167,11 +169,11 @@ impl Default for LogManagerOptions {
 pub struct MaintenanceOptions {
     /// `producer.id.expiration.ms`.
     pub producer_expiration_ms: u64,
-    /// `log.cleaner.dedupe.buffer.size`: bytes of the map of keys at most, taken only while a log
-    /// is compacted.
+    /// `log.cleaner.dedupe.buffer.size`: the maximum size of the key map, which is allocated only while a log is
+    /// compacted.
     pub cleaner_dedupe_bytes: usize,
-    /// `log.cleaner.backoff.ms`: how long the cleaner waits where something is held back by time;
-    /// more than 0.
+    /// `log.cleaner.backoff.ms`: how long the cleaner waits before it rechecks a log that is not due yet. It is greater
+    /// than 0.
     pub cleaner_backoff: Duration,
     /// `log.cleaner.io.max.bytes.per.second`, read and written together; `None` is unbounded.
     pub cleaner_bytes_per_second: Option<u64>,
@@ -188,7 +190,7 @@ impl Default for MaintenanceOptions {
     }
 }
 
-/// Where the log manager keeps its things below the data directory.
+/// The paths that the log manager uses below the data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     pub(crate) root: PathBuf,

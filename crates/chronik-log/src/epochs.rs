@@ -1,4 +1,4 @@
-//! Which leader epoch starts at which offset, in memory and in Kafka's `leader-epoch-checkpoint`:
+//! The start offset of each leader epoch, in memory and in Kafka's `leader-epoch-checkpoint` file:
 //!
 //! ```text
 //! 0
@@ -22,8 +22,9 @@ pub(crate) struct LeaderEpochs {
 }
 
 impl LeaderEpochs {
-    /// Notes that `epoch` starts at `start`, unless it began before. Entries that never got a record
-    /// are replaced, also later ones: their leader wrote nothing, and another one did.
+    /// Records that `epoch` starts at `start`, unless it has started earlier. Entries that never got a record are
+    /// replaced, even those of later epochs, because their leader wrote nothing and another leader did. Returns whether
+    /// the entries changed.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if self.entries.last() == Some(&(epoch, start)) {
             return false;
@@ -47,9 +48,9 @@ impl LeaderEpochs {
         &self.entries
     }
 
-    /// The largest epoch not above `asked`, and where it ends (exclusive), as Kafka's
-    /// OffsetForLeaderEpoch answers it: nothing for an epoch later than all, and for one earlier
-    /// than all that the log begins with a later one.
+    /// The largest epoch not above `requested` and its exclusive end offset, as in Kafka's OffsetForLeaderEpoch.
+    /// Returns `None` if `requested` is later than all known epochs. If it is earlier than all, returns `requested`
+    /// with the start offset of the first known epoch.
     pub(crate) fn end_of(
         &self,
         asked: LeaderEpoch,
@@ -70,20 +71,20 @@ impl LeaderEpochs {
         self.entries[..after].last().map(|entry| entry.0)
     }
 
-    /// Whether a batch has the epoch that is known for its offsets, if one is.
+    /// Whether a batch has the epoch that is recorded for its offsets. Also true if no epoch is recorded for them.
     pub(crate) fn agree_with(&self, batch: &Header, log_start: Offset) -> bool {
         let known = self.epoch_at(batch.last_offset());
         batch.last_offset() < log_start || known.is_none_or(|known| known == batch.leader_epoch)
     }
 
-    /// Forgets epochs that start at or after `end`.
+    /// Removes the epochs that start at or after `end`.
     pub(crate) fn truncate_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.1 < end);
         self.entries.len() != before
     }
 
-    /// Forgets epochs that end at or before `start`; the one in force there starts there now.
+    /// Removes the epochs that end at or before `start`. The epoch that contains `start` then starts there.
     pub(crate) fn truncate_start(&mut self, start: Offset) -> bool {
         let after = self.entries.partition_point(|entry| entry.1 <= start);
         if after == 0 || (after == 1 && self.entries[0].1 == start) {
@@ -94,7 +95,7 @@ impl LeaderEpochs {
         true
     }
 
-    /// Makes the entries agree with a repaired batch: they may have been rebuilt without it.
+    /// Makes the entries agree with a repaired batch, because they may have been rebuilt while that batch was corrupt.
     pub(crate) fn correct(&mut self, batch: &Header) -> bool {
         let (epoch, base) = (batch.leader_epoch, batch.base_offset);
         if self.epoch_at(batch.last_offset()) == Some(epoch) {
@@ -125,7 +126,7 @@ impl LeaderEpochs {
         text
     }
 
-    /// Reads the file's text; `None` if it is not one.
+    /// Parses the file's text. Returns `None` if it is malformed.
     pub(crate) fn decode(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         if lines.next()?.trim() != "0" {

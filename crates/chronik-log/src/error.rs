@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 
-/// A failed file operation: what was tried on which file.
+/// A failed file operation, with the action and the path.
 #[derive(Debug)]
 pub struct FileError {
     /// The operation, such as "write".
@@ -50,7 +50,7 @@ impl FileError {
     }
 }
 
-/// For a write that can be left out on a full disk: `None` if it was.
+/// Returns `None` instead of an out-of-space error, for a write that may be skipped on a full disk.
 pub(crate) fn unless_out_of_space<T>(
     written: Result<T, FileError>,
 ) -> Result<Option<T>, FileError> {
@@ -66,7 +66,7 @@ pub(crate) fn is_immutable(error: &std::io::Error) -> bool {
     error.raw_os_error() == Some(EPERM)
 }
 
-/// Tolerates a failure to delete an obsolete file. It is logged, and the next start retries.
+/// Tolerates a failure to delete an obsolete file. The failure is logged, and the next start retries the deletion.
 pub(crate) fn unless_refused(deleted: Result<(), FileError>) -> Result<(), FileError> {
     match deleted {
         Err(error) if chronik_io::fs::log_refused_deletion(&error.path, &error.source) => Ok(()),
@@ -99,14 +99,14 @@ pub enum OpenError {
     File(FileError),
     /// The journal was written by a newer release.
     NewerJournal {
-        /// Which file.
+        /// The journal file.
         path: PathBuf,
         /// Its format version.
         version: u32,
     },
     /// The journal cannot be read at all.
     DamagedJournal {
-        /// Which file.
+        /// The journal file.
         path: PathBuf,
         /// What is wrong.
         reason: String,
@@ -140,13 +140,13 @@ impl std::error::Error for OpenError {}
 /// Why a partition's log cannot be created or changed.
 #[derive(Debug)]
 pub enum LogError {
-    /// It exists already.
+    /// The log already exists.
     Exists(TopicPartition),
-    /// Its directory belongs to another topic of that name which is still there.
+    /// The log's directory belongs to another topic with the same name, which still exists.
     NameTaken(TopicPartition),
-    /// The filesystem ignores case, and the partition with the second name has the directory.
+    /// The filesystem ignores case, and another partition, named in the second field, already uses the directory.
     CaseConflict(TopicPartition, String),
-    /// Recovery found it damaged; the reason is in the report.
+    /// Recovery found the log corrupt. The reason is in the recovery report.
     Offline(TopicPartition),
     /// The log does not exist.
     NotFound,
@@ -154,16 +154,16 @@ pub enum LogError {
     OutOfRange {
         /// The requested offset.
         asked: Offset,
-        /// Where the log starts.
+        /// The log start offset.
         log_start: Offset,
-        /// Where it ends, exclusive.
+        /// The log end offset (exclusive).
         log_end: Offset,
     },
-    /// A truncation, reset, deletion or class change is under way.
+    /// A truncation, reset, deletion or durability change is in progress.
     Busy,
     /// A file operation failed.
     File(FileError),
-    /// A segment is corrupt; the text gives the place and the cause.
+    /// A segment is corrupt; the text gives the position and the cause.
     Corrupt(String),
     /// The manager is closed.
     Closed,
@@ -215,9 +215,9 @@ pub enum AppendError {
     Malformed,
     /// A follower's batch, or an import, does not start at the log's end.
     NotContiguous {
-        /// Where the log ends.
+        /// The log end offset.
         log_end: Offset,
-        /// Where the batch starts.
+        /// The batch's base offset.
         base_offset: Offset,
     },
     /// Idempotence: the sequence does not follow the last one.
@@ -238,7 +238,8 @@ pub enum AppendError {
         /// The batch's epoch.
         got: ProducerEpoch,
     },
-    /// A transactional batch outside a verified transaction, or another batch during one.
+    /// The batch is transactional but its transaction is not verified, or it is not transactional while its producer
+    /// has an open transaction.
     InvalidTxnState {
         /// The producer.
         producer_id: ProducerId,
@@ -266,11 +267,11 @@ pub enum AppendError {
         /// `segment.bytes`.
         max: u64,
     },
-    /// The disk is full; nothing of the batch was kept.
+    /// The disk is full, and no part of the batch was written.
     Storage(FileError),
     /// The node is stopping because the disk failed.
     Fatal,
-    /// A truncation, reset, deletion or class change is under way.
+    /// A truncation, reset, deletion or durability change is in progress.
     Busy,
     /// The log was deleted or is closed.
     Closed,
@@ -349,13 +350,13 @@ impl std::error::Error for AppendError {}
 /// Why a range could not be read.
 #[derive(Debug)]
 pub enum ReadError {
-    /// Below the log's start or above its end.
+    /// The offset is below the log start offset or above the log end offset.
     OutOfRange {
         /// The requested offset.
         asked: Offset,
-        /// Where the log starts.
+        /// The log start offset.
         log_start: Offset,
-        /// Where it ends, exclusive.
+        /// The log end offset (exclusive).
         log_end: Offset,
     },
     /// Corrupt batches may have held the markers of transactions in the range.
@@ -369,7 +370,7 @@ pub enum ReadError {
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// The first byte that does not begin a batch.
+        /// The position at which a valid batch was expected but not found.
         position: u64,
     },
     /// A file operation failed.

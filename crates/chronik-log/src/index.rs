@@ -5,9 +5,9 @@
 //! .timeindex  timestamp i64       | relative offset i32 (12 bytes per entry)
 //! ```
 //!
-//! The entries written so far live in the file alone; only the tail since the last flush is in
-//! memory. Invariant: keys grow from entry to entry. An index is derived from its log: a file
-//! that is missing or does not fit is cut and built again.
+//! Flushed entries are only in the file; only the tail since the last flush is in memory. Invariant: keys increase from
+//! entry to entry. An index is derived from its log, so a file that is missing or does not match the log is truncated
+//! and rebuilt.
 
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
@@ -22,14 +22,14 @@ use crate::error::FileError;
 pub(crate) trait Entry: Copy + std::fmt::Debug {
     /// Bytes of one entry in the file.
     const BYTES: usize;
-    /// What the file's entries are ordered by.
+    /// The key by which the entries are ordered.
     type Key: Ord + Copy;
     fn key(&self) -> Self::Key;
     fn write(&self, out: &mut Vec<u8>);
     fn read(bytes: &[u8]) -> Self;
 }
 
-/// Where the batch that ends at an offset begins.
+/// Maps the last offset of a batch to the batch's position in the segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct OffsetEntry {
     /// Last offset of the batch, relative to the segment's base.
@@ -67,7 +67,7 @@ impl Entry for OffsetEntry {
 pub(crate) struct TimeEntry {
     /// Milliseconds.
     pub(crate) timestamp: i64,
-    /// Last offset of the batch that has it, relative to the segment's base.
+    /// The last offset of the batch with this timestamp, relative to the segment's base.
     pub(crate) relative: u32,
 }
 
@@ -97,7 +97,7 @@ impl Entry for TimeEntry {
 /// Entries kept in memory before they are written to the file.
 const TAIL_MAX: usize = 1024;
 
-/// One index file and its unwritten tail. A clone is there to be searched without holding a lock.
+/// One index file and its unwritten tail. Readers search a clone, so that they need not hold a lock.
 #[derive(Clone, Debug)]
 pub(crate) struct Index<E> {
     path: PathBuf,
@@ -107,8 +107,7 @@ pub(crate) struct Index<E> {
     last: Option<E>,
     /// Whether the file has entries that were never synced.
     dirty: bool,
-    /// Whether entries were taken away since the last sync: until that is durable, a crash may
-    /// bring them back.
+    /// Whether entries were removed since the last sync. Until the removal is synced, a crash may bring them back.
     cut: bool,
     entry: PhantomData<E>,
 }
@@ -127,7 +126,7 @@ impl<E: Entry> Index<E> {
         }
     }
 
-    /// Takes over the file as it is, believing its entries; only its last is read.
+    /// Opens an existing file without validating its entries. Only the last entry is read.
     pub(crate) fn open(disk: &dyn Disk, path: PathBuf) -> Result<Self, FileError> {
         let mut index = Self::empty(path);
         if let Some(file) = open_if_there(disk, &index.path, OpenMode::Read)? {
@@ -190,23 +189,23 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// The file if it has entries that were never synced.
+    /// The file's path, if the file has entries that were never synced.
     pub(crate) fn dirty_path(&self) -> Option<PathBuf> {
         self.dirty.then(|| self.path.clone())
     }
 
-    /// Whether entries wait for a sync.
+    /// Whether the index has changes that are not synced yet.
     pub(crate) fn is_dirty(&self) -> bool {
         self.dirty || self.cut || !self.tail.is_empty()
     }
 
-    /// The file, made if there are no entries.
+    /// Opens the file, and creates it if the index has no entries.
     pub(crate) fn whole_file(&self, disk: &dyn Disk) -> Result<Arc<dyn File>, FileError> {
         disk.open(&self.path, OpenMode::CreateOrOpen)
             .map_err(|e| FileError::new("open", &self.path, e))
     }
 
-    /// Gives the file another name.
+    /// Renames the file.
     pub(crate) fn rename(&mut self, disk: &dyn Disk, to: PathBuf) -> Result<(), FileError> {
         disk.rename(&self.path, &to)
             .map_err(|e| FileError::new("rename", &to, e))?;
@@ -214,19 +213,19 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// What was written will be synced, or the process ends.
+    /// Marks the index as synced. The caller must sync the file, and ends the process if that fails.
     pub(crate) fn set_clean(&mut self) {
         self.dirty = false;
         self.cut = false;
     }
 
-    /// Whether it has to be synced before the recovery point may be raised.
+    /// Whether the index has to be synced before the recovery point may be raised.
     pub(crate) fn must_be_synced(&self) -> bool {
         self.cut
     }
 
-    /// After a crash: reads the whole file and keeps the entries up to the first that does not
-    /// follow the one before or for which `holds` does not. What was not synced may be zeros.
+    /// Validates the file after a crash, when its unsynced part may contain zeros. Truncates it at the first entry that
+    /// is out of order or does not satisfy `predicate`.
     pub(crate) fn retain_checked(
         &mut self,
         disk: &dyn Disk,
@@ -279,7 +278,7 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// The last entry for which `holds`, if the tail has one; `holds` must hold for a prefix.
+    /// The last entry in the tail that satisfies `predicate`, which must be true for a prefix of the entries.
     pub(crate) fn last_in_tail(&self, holds: impl Fn(&E) -> bool) -> Option<E> {
         let count = self.tail.partition_point(holds);
         count
@@ -287,7 +286,7 @@ impl<E: Entry> Index<E> {
             .and_then(|at| self.tail.get(at).copied())
     }
 
-    /// The part that must be read from the file, to be searched without holding a lock.
+    /// The flushed part of the index, which can be searched without holding a lock.
     pub(crate) fn written_part(&self) -> WrittenPart<E> {
         WrittenPart {
             path: self.path.clone(),
@@ -296,13 +295,14 @@ impl<E: Entry> Index<E> {
         }
     }
 
-    /// The last entry for which `holds`, which must hold for a prefix of the entries.
+    /// The last entry that satisfies `predicate`, which must be true for a prefix of the entries.
     pub(crate) fn last_where(
         &self,
         disk: &dyn Disk,
         holds: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, FileError> {
-        // A start searches the end of every segment, which then needs no read of its index.
+        // Startup searches for the end of every segment. Checking the cached last entry first avoids reading each index
+        // file.
         let last = self.last.filter(&holds);
         match last.or_else(|| self.last_in_tail(&holds)) {
             Some(entry) => Ok(Some(entry)),
@@ -310,7 +310,7 @@ impl<E: Entry> Index<E> {
         }
     }
 
-    /// The first entry for which `holds` does not; it must hold for a prefix of the entries.
+    /// The first entry that does not satisfy `predicate`, which must be true for a prefix of the entries.
     pub(crate) fn first_where_not(
         &self,
         disk: &dyn Disk,
@@ -328,7 +328,7 @@ impl<E: Entry> Index<E> {
         Ok(self.tail.get(at).copied())
     }
 
-    /// Keeps the prefix of entries for which `holds`; the file is cut too.
+    /// Keeps the prefix of entries that satisfy `predicate`, and truncates the file to match.
     pub(crate) fn retain_prefix(
         &mut self,
         disk: &dyn Disk,
@@ -368,7 +368,7 @@ pub(crate) struct WrittenPart<E> {
 }
 
 impl<E: Entry> WrittenPart<E> {
-    /// The last entry for which `holds`, which must hold for a prefix of the entries.
+    /// The last entry that satisfies `predicate`, which must be true for a prefix of the entries.
     pub(crate) fn last_where(
         &self,
         disk: &dyn Disk,
@@ -410,7 +410,7 @@ impl<E: Entry> WrittenPart<E> {
     }
 }
 
-/// Opens a file; `None` if there is none.
+/// Opens a file. Returns `None` if it does not exist.
 pub(crate) fn open_if_there(
     disk: &dyn Disk,
     path: &Path,

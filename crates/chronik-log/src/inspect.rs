@@ -1,9 +1,8 @@
-//! Looking at the files of a stopped node: what `chronik log dump` prints and `chronik log check`
-//! verifies. Reads only.
+//! Read-only inspection of a stopped node's files, for `chronik log dump` and `chronik log check`.
 //!
-//! A path is a file (`.log`, `.index`, `.timeindex`, `.txnindex`, `.snapshot`, `.journal`,
-//! `leader-epoch-checkpoint`, `cleaner-offset`) or a directory, of which every such file is read. The first bad
-//! byte of each file is named, and `directory` finds what is missing. Absent: the metadata log, which has its own crate.
+//! A path is a file (`.log`, `.index`, `.timeindex`, `.txnindex`, `.snapshot`, `.journal`, `leader-epoch-checkpoint`,
+//! `cleaner-offset`) or a directory, in which every such file is read. The first corrupt byte of each file is reported,
+//! and the `directory` module detects missing data. Absent: the metadata log, which has its own crate.
 
 mod directory;
 
@@ -27,7 +26,7 @@ use crate::log::decode_cleaned;
 use crate::producers;
 use crate::transactions::{self, AbortedTransaction, ControlRecord};
 
-/// The first byte of a file that is not what it should be.
+/// The first corrupt byte of a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
     /// The file.
@@ -50,20 +49,21 @@ impl fmt::Display for Damage {
     }
 }
 
-/// What was read.
+/// The result of an inspection.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Inspection {
     /// Files read.
     pub files: usize,
-    /// The first damage of each file that has one.
+    /// The first corruption in each corrupt file.
     pub damage: Vec<Damage>,
-    /// Files that a crash has left incomplete, and whose missing part no start needs.
+    /// The files that a crash has left incomplete, and whose missing part is not needed at startup.
     pub incomplete: Vec<PathBuf>,
-    /// Compacted logs with gaps between their segments, and without a valid list of those that compaction has left.
+    /// The compacted logs that have gaps between their segments, but no valid list of the gaps that compaction has
+    /// left.
     pub unverified: BTreeSet<PathBuf>,
 }
 
-/// Reads `path` and hands a line for everything found to `line`.
+/// Reads `path`, and passes a description of each item found to `line`.
 pub fn inspect(
     disk: &dyn Disk,
     path: &Path,
@@ -129,7 +129,7 @@ fn inspect_file(
         return Ok(());
     }
     let dir = path.parent().unwrap_or(path);
-    // The metadata log has snapshots of another format.
+    // The metadata log's snapshots have a different format.
     if suffix == "snapshot" && dir.ends_with("metadata") {
         return Ok(());
     }
@@ -183,7 +183,7 @@ fn inspect_file(
     Ok(())
 }
 
-/// Where and what.
+/// The position and the description of a file's first corruption, if it has one.
 type Found = Option<(u64, String)>;
 
 struct Reader<'a> {
@@ -207,7 +207,7 @@ impl Reader<'_> {
         self.read(0, usize::try_from(len).unwrap_or(usize::MAX))
     }
 
-    /// Moves `end` behind each intact batch.
+    /// Checks a segment, and advances `end` past each intact batch.
     fn log(&self, end: &mut Offset, line: &mut dyn FnMut(&str)) -> Result<Found, FileError> {
         let len = self.len()?;
         let mut at = 0;
@@ -428,7 +428,7 @@ impl Reader<'_> {
         Ok(frame.fits(&head, &payload).then_some((frame, payload)))
     }
 
-    /// A later frame that says the missing one was durable.
+    /// Finds the position of a later frame which proves that the missing frame was durable.
     fn proof_of_hole(
         &self,
         at: u64,
@@ -451,7 +451,7 @@ impl Reader<'_> {
     }
 }
 
-/// The part that a batch has in a transaction, as the end of its line.
+/// Describes a batch's role in a transaction, as a suffix for the batch's output line.
 fn describe_transaction(header: &Header, batch: &[u8]) -> String {
     match ControlRecord::of_batch(batch) {
         Some(ControlRecord {

@@ -1,17 +1,17 @@
-//! The node's journal: one sequential stream of every partition's operations, so that one sync
-//! makes a whole window of appends durable, whatever the number of partitions.
+//! The node's journal: one sequential stream of every partition's operations, so that one sync makes a whole group
+//! commit of appends durable, whatever the number of partitions.
 //!
 //! - [`record`]: one operation of one partition, with its bytes.
-//! - [`frame`]: what a window is written as; sequence, length, checksum, "durable up to".
+//! - [`frame`]: the on-disk unit of a group commit: sequence, length, checksum, "durable up to".
 //! - [`mod@file`]: the files, zero-filled once and recycled.
 //! - [`files`]: which files are live and which are free, and when one is prepared or removed.
 //! - [`mark`]: how far the journal is known to be synced.
-//! - [`queue`]: where operations gather while the previous window is being synced.
-//! - [`scan`]: reading it all back after a crash.
+//! - [`queue`]: collects operations while the previous group commit is being synced.
+//! - [`scan`]: reads the journal after a crash.
 //!
-//! Keeps I1 (an acknowledgement follows the sync) and I13 (a hole below "durable up to" is
-//! corruption, as is an end before the mark; anything else is a torn tail). Every byte is drawn in `docs/format.md`.
-//! Absent: the task that writes it, which is `manager/journal_writer.rs`.
+//! Maintains I1 (an acknowledgement follows the sync) and I13 (a hole below "durable up to" is corruption, as is an end
+//! before the sync mark; anything else is a torn tail). `docs/format.md` has the byte layout. Absent: the task that
+//! writes the journal, which is in `manager/journal_writer.rs`.
 
 pub(crate) mod file;
 pub(crate) mod files;
@@ -31,7 +31,7 @@ use crate::config::LogManagerOptions;
 use files::Files;
 use queue::Queue;
 
-/// What the journal writer shares with the logs, which have the type `L`, and with the housekeeper.
+/// The state that the journal writer shares with the housekeeper and with the logs, whose type is `L`.
 #[derive(Debug)]
 pub(crate) struct Journal<L> {
     pub(crate) queue: Queue<L>,

@@ -1,12 +1,12 @@
 //! Partition logs in Kafka's file formats, and the node's journal that makes them durable.
 //!
-//! A batch goes: segment (page cache) → journal window → one `fdatasync` for the whole window →
-//! durable end moves → listener. [`LogManager`] owns the journal and all logs of a data
-//! directory; [`PartitionLog`] is one partition. [`inspect`] reads a stopped directory.
+//! The path of a batch: segment (page cache) → journal queue → one `fdatasync` for the whole group commit → the durable
+//! end advances → listener. [`LogManager`] owns the journal and all logs of a data directory; [`PartitionLog`] is one
+//! partition. [`inspect`] reads the directory of a stopped node.
 //!
-//! Keeps I1 (nothing acknowledged is lost), I7 (each sequence once), I8 (no aborted or undecided
-//! record for `read_committed`) and I13 (a torn tail is cut, a hole is reported). File formats:
-//! `docs/format.md`. Absent: replication and high watermarks.
+//! Maintains I1 (nothing acknowledged is lost), I7 (each sequence is stored once), I8 (no aborted or undecided record
+//! for `read_committed`) and I13 (a torn tail is truncated, a hole is reported). File formats: `docs/format.md`.
+//! Absent: replication and high watermarks.
 
 mod batch;
 mod codec_pool;

@@ -1,9 +1,9 @@
 //! The log of one partition: segments, indexes, leader epochs, producer state, and its journal state.
 //!
-//! A struct behind a short synchronous lock. `State::check_invariants` checks that log start <= durable end <= log end.
-//! Segments are ordered, and the last one is active. Each change gets an operation number under the lock, and enters
-//! the journal's queue in that order. Keeps I1 (the durable end moves only after a sync) and I7 (with
-//! [`crate::producers`]). Absent: the high watermark and replication.
+//! The log's state is a struct behind a briefly held synchronous lock. `State::check_invariants` checks that log start
+//! <= durable end <= log end. Segments are ordered, and the last one is active. Each change gets an operation number
+//! under the lock, and enters the journal's queue in that order. Maintains I1 (the durable end advances only after a
+//! sync) and I7 (with [`crate::producers`]). Absent: the high watermark and replication.
 //!
 //! - `append`: appends on leaders and followers.
 //! - `read`, `time`: reads by offset, and lookups by timestamp.
@@ -86,13 +86,13 @@ use crate::journal::record::{LogId, Record, State as JournalState};
 use crate::producers::ActiveProducer;
 use crate::shared::SharedState;
 
-/// What a log shares with the other logs of its data directory.
+/// The state that a log shares with the other logs of its data directory.
 pub(crate) type Shared = SharedState<PartitionLog>;
 
 /// An operation of a log in the journal's queue.
 pub(crate) type Entry = queue::Entry<PartitionLog>;
 
-/// Holds the topic id of a partition's directory, in Kafka's format.
+/// The file that holds the topic id of a partition's directory, in Kafka's format.
 pub(crate) const OWNER_FILE: &str = "partition.metadata";
 
 /// Identifies a log's partition.
@@ -107,7 +107,7 @@ pub struct PartitionKey {
 }
 
 impl PartitionKey {
-    /// The partition by its topic's name.
+    /// The topic name and the partition index.
     #[must_use]
     pub fn topic_partition(&self) -> TopicPartition {
         TopicPartition {
@@ -128,7 +128,7 @@ pub struct LogOffsets {
     pub log_end: Offset,
 }
 
-/// One partition's log. Shared as `Arc`; every method takes its short lock.
+/// One partition's log. It is shared as an `Arc`, and every method briefly takes its lock.
 #[derive(Debug)]
 pub struct PartitionLog {
     key: PartitionKey,
@@ -136,7 +136,7 @@ pub struct PartitionLog {
     dir: PathBuf,
     shared: Arc<Shared>,
     state: Mutex<State>,
-    /// Held while a compaction renames files: truncations and resets wait for its end.
+    /// Held while a compaction renames files, so that truncations and resets wait until it has finished.
     rewriting: tokio::sync::Mutex<()>,
     /// The greatest operation number the journal writer has put into a frame.
     written: AtomicU64,
@@ -202,7 +202,7 @@ impl PartitionLog {
     pub async fn durable(&self, upto: Offset) {
         loop {
             let offsets = self.offsets();
-            // A truncation may remove the awaited records.
+            // The target is capped at the log end, because a truncation may remove the awaited records.
             if offsets.durable_end >= upto.min(offsets.log_end) || self.is_deleted() {
                 return;
             }
@@ -216,7 +216,7 @@ impl PartitionLog {
         self.lock().class
     }
 
-    /// Whether recovery found it damaged.
+    /// Whether recovery found the log corrupt.
     #[must_use]
     pub fn is_offline(&self) -> bool {
         self.lock().gate == Gate::Offline
@@ -248,7 +248,7 @@ impl PartitionLog {
     }
 
     /// Whether the journal is nearly full while the housekeeper finishes a checkpoint or prepares a file. All appends
-    /// stop when it is full, so those that can wait should.
+    /// stop when the journal is full, so callers should postpone appends that can wait.
     #[must_use]
     pub fn is_journal_short_of_room(&self) -> bool {
         self.shared.housekeeper.is_busy() && self.shared.journal.files.is_short_of_room()
@@ -287,8 +287,7 @@ impl PartitionLog {
         self.lock().epochs.latest()
     }
 
-    /// The largest epoch not above `epoch` and its end offset (exclusive), as
-    /// OffsetForLeaderEpoch answers it.
+    /// The largest epoch not above `epoch` and its exclusive end offset, as OffsetForLeaderEpoch returns them.
     #[must_use]
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let state = self.lock();
@@ -307,7 +306,7 @@ impl PartitionLog {
         self.lock().epochs.entries().to_vec()
     }
 
-    /// Idempotent producers with state. Appends do not wait while they are listed.
+    /// The idempotent producers that have state in this log. Listing them does not block appends.
     #[must_use]
     pub fn producers(&self) -> Vec<ActiveProducer> {
         let producers = self.lock().producers.clone();
@@ -326,7 +325,7 @@ impl PartitionLog {
         self.lock().producers.contains(id)
     }
 
-    /// The greatest of these ids for which the log has state.
+    /// The greatest producer id in this range for which the log has state.
     #[must_use]
     pub fn last_producer_among(&self, ids: Range<ProducerId>) -> Option<ProducerId> {
         self.lock().producers.last_among(ids)
@@ -373,7 +372,7 @@ impl PartitionLog {
         }
     }
 
-    /// The journal writer is about to put a record into a frame.
+    /// Called by the journal writer just before it puts a record into a frame.
     pub(crate) fn note_written(&self, operation: u64, record: &mut Record) {
         let before = self.written.fetch_max(operation, Ordering::Relaxed);
         assert!(
@@ -440,7 +439,7 @@ impl PartitionLog {
         }
     }
 
-    /// Queues an operation under the next number. False once the journal is closed.
+    /// Queues an operation under the next operation number. Returns false once the journal is closed.
     fn enqueue(
         self: &Arc<Self>,
         state: &mut State,
@@ -458,7 +457,7 @@ impl PartitionLog {
         })
     }
 
-    /// Queues a record without a number.
+    /// Queues a record that has no operation number.
     fn enqueue_unnumbered(
         self: &Arc<Self>,
         record: Record,
@@ -482,7 +481,7 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Changes with every truncation or compaction, which invalidate a reader's file position.
+    /// Counters that change with every truncation or compaction, because both invalidate a reader's file position.
     fn generations(&self) -> (u64, u64) {
         (self.changes.generation, self.changes.rewrites)
     }
@@ -491,7 +490,7 @@ impl State {
         self.segments.back_mut()
     }
 
-    /// The segment that holds `offset`, or would.
+    /// The index of the segment whose offset range includes `offset`.
     fn segment_of(&self, offset: Offset) -> Option<usize> {
         self.segments
             .partition_point(|segment| segment.base <= offset)
@@ -507,7 +506,7 @@ impl State {
             && self.snapshots.covers(next)
     }
 
-    /// Called after the number of producers may have changed.
+    /// Updates the memory accounting for producer state, after the number of producers may have changed.
     fn charge_producers(&mut self) {
         self.producer_charge.set(self.producers.len());
     }

@@ -16,7 +16,7 @@ use super::read;
 pub(crate) struct Transactions {
     /// The finalised `transaction.version`.
     pub(crate) level: i16,
-    /// What a `read_committed` Fetch lists, for every partition.
+    /// The aborted transactions that a `read_committed` Fetch response lists for every partition.
     pub(crate) aborted: Vec<m::fetch_response::AbortedTransaction>,
     /// The version of the last request of each API.
     pub(crate) versions: BTreeMap<ApiKey, i16>,
@@ -25,7 +25,7 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    /// Adds the coordinators' APIs and the feature.
+    /// Adds the coordinators' APIs and the `transaction.version` feature to an ApiVersions response.
     pub(super) fn offer(&self, mut response: m::ApiVersionsResponse) -> m::ApiVersionsResponse {
         let apis = [
             ApiKey::FindCoordinator,

@@ -1,8 +1,8 @@
 //! Finds the batches of aborted transactions in one partition of a `read_committed` Fetch response.
 //!
-//! The response lists the producer and first offset of each aborted transaction. As in Kafka's consumer,
-//! the producer's transactional batches are aborted from that offset up to its next abort marker.
-//! librdkafka reads the list differently, so a check can ask for its result too.
+//! The response lists the producer and first offset of each aborted transaction. As in Kafka's consumer, the producer's
+//! transactional batches are aborted from that offset up to its next abort marker. librdkafka interprets the list
+//! differently, so its interpretation is also available for checks that compare the two.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,14 +13,14 @@ use chronik_protocol::{BatchHeader, is_abort_marker};
 
 /// The aborted transactions of one partition of a response.
 pub struct AbortedTransactions {
-    /// The transactions that start after the last batch, the earliest last.
+    /// The transactions that start after the latest batch seen, in descending order of their first offset.
     ahead: Vec<AbortedTransaction>,
     /// The producers that are inside an aborted transaction.
     producers: BTreeSet<i64>,
 }
 
 impl AbortedTransactions {
-    /// From the response's list.
+    /// Creates the tracker from the response's list of aborted transactions.
     pub fn new(mut listed: Vec<AbortedTransaction>) -> Self {
         listed.sort_by_key(|transaction| Reverse(transaction.first_offset));
         Self {
@@ -45,7 +45,8 @@ impl AbortedTransactions {
     }
 }
 
-/// The same list as librdkafka applies it: each abort marker ends only the first of its producer's entries.
+/// The list of aborted transactions as librdkafka applies it: each abort marker ends only the first of its producer's
+/// entries.
 pub(super) struct AbortedQueues(BTreeMap<i64, Vec<i64>>);
 
 impl AbortedQueues {
@@ -59,7 +60,7 @@ impl AbortedQueues {
         Self(queues)
     }
 
-    /// Whether this batch has records, and they are skipped. The caller passes every batch, in order.
+    /// Whether this batch has records that librdkafka would skip. The caller passes every batch, in order.
     pub(super) fn skips(&mut self, header: &BatchHeader, batch: &Bytes) -> bool {
         let Some(queue) = self.0.get_mut(&header.producer_id) else {
             return false;

@@ -6,20 +6,20 @@ use bytes::Bytes;
 use chronik_protocol::{BatchError, BatchHeader};
 use chronik_types::Offset;
 
-/// Invariant: `position` never goes back.
+/// The read state of one partition. Invariant: `position` never decreases.
 #[derive(Debug)]
 pub(super) struct Cursor {
     /// The next offset to read.
     pub(super) position: Offset,
-    /// Exclusive; `None` reads on for ever.
+    /// The offset at which reading stops (exclusive), or `None` to read forever.
     stop: Option<Offset>,
     pub(super) high_watermark: Option<Offset>,
     pub(super) last_stable_offset: Option<Offset>,
-    /// A fetch for it is under way.
+    /// Whether a fetch for this partition is in flight.
     pub(super) in_flight: bool,
-    /// Batches that have come and are not opened yet.
+    /// The number of fetched batches that are not decompressed yet.
     pub(super) buffered: usize,
-    /// From the first to the last offset that was passed although the log had no record there.
+    /// The range from the first to the last offset that was skipped because the log had no record there.
     pub(super) missing: Option<Range<Offset>>,
 }
 
@@ -40,12 +40,12 @@ impl Cursor {
         self.stop.is_some_and(|stop| self.position >= stop)
     }
 
-    /// Whether a fetch for it makes sense now.
+    /// Whether the partition is ready for another fetch.
     pub(super) fn is_hungry(&self) -> bool {
         !self.in_flight && self.buffered == 0 && !self.is_done()
     }
 
-    /// The log has no record from the position up to `offset`.
+    /// Advances to `offset`, and records the skipped offsets as missing from the log.
     pub(super) fn skip_to(&mut self, offset: Offset) {
         if offset > self.position {
             self.missing.get_or_insert(self.position..offset).end = offset;
@@ -53,7 +53,8 @@ impl Cursor {
         }
     }
 
-    /// A batch is behind us, with whatever it did not contain any more.
+    /// Advances past a batch that is not decoded. The offsets before it count as missing, and so do its own if it is
+    /// empty.
     pub(super) fn pass(&mut self, header: &BatchHeader) {
         self.skip_to(Offset::new(if header.count == 0 {
             header.next_offset()

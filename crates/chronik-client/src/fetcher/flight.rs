@@ -1,4 +1,4 @@
-//! Fetches under way: at most one per node, each for the partitions it leads.
+//! In-flight fetches: at most one per node, each for the partitions that the node leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,14 +21,14 @@ use super::{Buffered, Fetcher, Key, damaged};
 use crate::ClientError;
 use crate::client::Leader;
 
-/// The last version of Fetch that names topics by their names.
+/// The last version of Fetch that identifies topics by name.
 const LAST_WITH_NAMES: i16 = 12;
 
 type Answer = Result<FetchResponse, ClientError>;
 
 pub(super) struct Flight {
     addr: String,
-    /// What was asked for, and the ids of topics that the answer may use for them.
+    /// The requested partitions, with the topic ids by which the response may identify them.
     pub(super) keys: Vec<(Key, Option<TopicId>)>,
     answer: Pin<Box<dyn Future<Output = Answer> + Send>>,
 }
@@ -39,7 +39,7 @@ impl fmt::Debug for Flight {
     }
 }
 
-/// The first of these to be answered. Dropping it loses nothing.
+/// Waits for the first of these fetches to complete. Dropping the future loses no response.
 pub(super) async fn first(flights: &mut [Flight]) -> (usize, Answer) {
     poll_fn(|cx| {
         for (index, flight) in flights.iter_mut().enumerate() {
@@ -53,7 +53,7 @@ pub(super) async fn first(flights: &mut [Flight]) -> (usize, Answer) {
 }
 
 impl Fetcher {
-    /// Sends a fetch to every node that leads something we need and is not busy with one.
+    /// Sends a fetch to every node that leads a partition in need of data and has no fetch in flight.
     pub(super) fn launch(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
             let mut nodes: BTreeMap<String, Vec<(Key, Leader)>> = BTreeMap::new();
@@ -61,7 +61,7 @@ impl Fetcher {
             for (key, _) in hungry {
                 let leader = match self.client.leader(&key.0, key.1).await {
                     Ok(leader) => leader,
-                    // The others are read meanwhile.
+                    // The other partitions are read meanwhile.
                     Err(_) if !self.flights.is_empty() || !nodes.is_empty() => continue,
                     Err(error) => return Err(error),
                 };
@@ -75,13 +75,13 @@ impl Fetcher {
                 let connection = match self.pool.get(&addr).await {
                     Ok(connection) => connection,
                     Err(error @ ClientError::Security { .. }) => return Err(error),
-                    // The others are read meanwhile. The metadata must be refreshed, or a stopped
-                    // broker would remain the leader for as long as their fetches succeed.
+                    // The other partitions are read meanwhile. The metadata must be refreshed, or a stopped broker
+                    // would remain the cached leader for as long as the other fetches succeed.
                     Err(_) if !self.flights.is_empty() => {
                         let topics: BTreeSet<_> =
                             asked.iter().map(|(key, _)| &key.0).collect_btree();
                         for topic in topics {
-                            self.client.doubt(topic);
+                            self.client.mark_metadata_stale(topic);
                         }
                         continue;
                     }
@@ -108,7 +108,7 @@ impl Fetcher {
                 self.flights.push(Flight { addr, keys, answer });
             }
             if self.flights.is_empty() {
-                // Every cursor is done, under way or hungry, and the hungry ones were sent for.
+                // Not expected: every unfinished partition either had a fetch in flight, or was included in one above.
                 return Err(ClientError::Incomplete {
                     api: ApiKey::Fetch,
                     subject: "any requested partition".into(),
@@ -148,7 +148,7 @@ impl Fetcher {
         }
     }
 
-    /// A fetch has its answer; what it brought is queued, and the first failure told.
+    /// Handles a fetch response: queues its batches, and returns the first error.
     pub(super) fn land(
         &mut self,
         keys: Vec<(Key, Option<TopicId>)>,
@@ -228,7 +228,7 @@ fn subject((topic, partition): &(std::sync::Arc<str>, PartitionId)) -> String {
     format!("{topic}-{partition}")
 }
 
-/// The whole batches of an answer; the server may cut off the last one.
+/// Splits fetched data into complete batches. The server may have truncated the last batch.
 fn split(records: &Bytes) -> Result<Vec<(chronik_protocol::BatchHeader, Bytes)>, BatchError> {
     let mut found = Vec::new();
     let mut batches = BatchIter::new(records);
@@ -237,7 +237,7 @@ fn split(records: &Bytes) -> Result<Vec<(chronik_protocol::BatchHeader, Bytes)>,
         found.push((header, records.slice(start..start + header.size())));
     }
     if found.is_empty() && !records.is_empty() {
-        // The first batch always comes whole, however large.
+        // The server always sends the first batch in full, however large it is.
         return Err(BatchError::Truncated {
             needed: records.len() + 1,
             left: records.len(),

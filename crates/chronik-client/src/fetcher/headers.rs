@@ -1,11 +1,12 @@
-//! Counts the headers of records before they are decoded: a header of two bytes takes 64 in memory.
+//! Counts the headers of records before they are decoded, because a header of two bytes on the wire takes 64 bytes in
+//! memory.
 
 use chronik_protocol::{BatchError, BatchHeader, Codec, CodecLimits, recompress};
 
 /// The size of a batch's header.
 const RECORDS_AT: usize = 61;
 
-/// Fails if a record has more than `headers_max` headers. Decoding reports malformed records.
+/// Fails if a record has more than `headers_max` headers. Malformed records are left for the decoder to report.
 pub(super) fn check(
     header: &BatchHeader,
     batch: &[u8],
@@ -31,7 +32,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// The count follows the attributes, two deltas, the key and the value.
+/// Reads a record's header count, which follows the attributes, two deltas, the key and the value.
 fn header_count(record: &[u8]) -> Option<i64> {
     let mut rest = record.get(1..)?;
     varint(&mut rest)?;
@@ -41,7 +42,7 @@ fn header_count(record: &[u8]) -> Option<i64> {
     varint(&mut rest)
 }
 
-/// Takes bytes that have a length prefix; null is empty.
+/// Consumes a length-prefixed field. A null field is returned as empty.
 fn field<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(varint(bytes)?).unwrap_or(0);
     let (field, rest) = bytes.split_at_checked(length)?;

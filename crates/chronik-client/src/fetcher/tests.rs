@@ -1,4 +1,4 @@
-//! A fetcher against the fake node.
+//! Tests of the fetcher against the fake node.
 
 use chronik_protocol::generated::fetch_response::AbortedTransaction;
 use chronik_protocol::{ApiKey, BatchBuilder, Codec, ProducerStamp};
@@ -19,7 +19,7 @@ async fn client(fake: &Fake) -> Client {
     Client::connect_with(bootstrap, options).await.unwrap()
 }
 
-/// A batch of these values at an offset; the value is the timestamp too.
+/// A batch at `offset` with these values. Each value is also its record's timestamp.
 fn batch(offset: i64, codec: Codec, values: std::ops::Range<i64>) -> Bytes {
     let mut builder = BatchBuilder::new(codec).base_offset(offset);
     for value in values {
@@ -31,7 +31,7 @@ fn batch(offset: i64, codec: Codec, values: std::ops::Range<i64>) -> Bytes {
     builder.build().unwrap()
 }
 
-/// 100 records in batches of 10, the value of each its offset.
+/// Starts a fake whose partitions each have 100 records in batches of 10. Each record's value is its offset.
 async fn hundred(partitions: usize) -> Fake {
     let fake = Fake::start(&[("t", partitions)]).await;
     for (index, log) in fake

@@ -1,4 +1,4 @@
-//! What is wrong with a cluster's backup. A cluster without one has no problem, unless topics are tiered.
+//! Finds the problems of a cluster's backup. Having no backup is a problem only if topics are tiered.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use chronik_types::words::{some_of, span};
 
 use crate::{NodeBackup, Operations};
 
-/// The nodes that respond and have no store, while others have one or topics need one.
+/// Reports the responding nodes that have no store, if other nodes have one or tiered topics need one.
 fn nodes_without_store(operations: &Operations) -> impl Iterator<Item = String> {
     let nodes = operations.nodes.iter();
     let is_used = !operations.tiered_topics.is_empty()
@@ -18,13 +18,14 @@ fn nodes_without_store(operations: &Operations) -> impl Iterator<Item = String> 
         .map(|(id, _)| format!("node {id} backs nothing up: it has no chronik.remote.url"))
 }
 
-/// Nodes that have no store yet, as while the backup is turned on node by node.
+/// Warns of nodes that have no store yet, for example while the backup is being enabled node by node.
 pub(super) fn backup_warnings(operations: &Operations) -> Vec<String> {
     let warnings = nodes_without_store(operations).filter(|_| operations.tiered_topics.is_empty());
     warnings.collect()
 }
 
-/// Nodes that are behind, fail, write to different stores, or lack the store of tiered topics.
+/// Reports the nodes whose backup lags or fails, that write to different stores, or that lack the store that tiered
+/// topics need.
 pub(super) fn backup_problems(operations: &Operations) -> Vec<String> {
     let tiered = &operations.tiered_topics;
     let without = nodes_without_store(operations).filter(|_| !tiered.is_empty());

@@ -1,4 +1,4 @@
-//! What the backup lacks now, for `chronik remote status` and the console.
+//! How complete the backup currently is, for `chronik remote status` and the console.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,15 +14,16 @@ use crate::{NodeBackup, NodeState, Operations, Topic};
 pub struct BackupStatus<'a> {
     /// The nodes' reports.
     pub operations: &'a Operations,
-    /// Of the nodes that respond and have a store.
+    /// The backup state of each node that responds and has a store.
     pub backups: Vec<&'a NodeBackup>,
-    /// Each as a sentence.
+    /// The problems, each as a sentence.
     pub problems: Vec<String>,
     /// The topics whose first backup is not finished.
     pub incomplete: BTreeSet<&'a String>,
     /// The partitions that have lost records which the backup still has.
     pub shortened: BTreeSet<&'a String>,
-    /// The partitions of which no node says what the backup has: their leader has no store, or is silent or absent.
+    /// The number of partitions whose backup state is unknown, because they have no leader, or their leader has no
+    /// store or does not respond.
     unknown: usize,
 }
 
@@ -114,12 +115,12 @@ impl<'a> BackupStatus<'a> {
         lags.max().unwrap_or_default()
     }
 
-    /// The shortest restore window of the nodes; `None` if none deletes.
+    /// The shortest restore window of the nodes, or `None` if no node deletes from the backup.
     pub fn window(&self) -> Option<Duration> {
         self.backups.iter().filter_map(|backup| backup.window).min()
     }
 
-    /// Whether all nodes that respond have reached a store, and the same one.
+    /// Whether all responding nodes have connected to the same store.
     pub fn is_shared(&self) -> bool {
         let responding = (self.operations.nodes.values()).filter(|node| node.version.is_some());
         let ids = responding.map(|node| node.backup.as_ref()?.store_id);
@@ -127,7 +128,7 @@ impl<'a> BackupStatus<'a> {
         ids.len() == 1 && !ids.contains(&None)
     }
 
-    /// The records and group commits that would be lost with the cluster.
+    /// Describes the records and consumer group commits that would be lost if the cluster were lost now.
     pub fn loss(&self) -> String {
         let mut parts = Vec::new();
         if self.unknown > 0 {
@@ -156,7 +157,7 @@ impl<'a> BackupStatus<'a> {
         parts.join("; ")
     }
 
-    /// The status for programs.
+    /// The status in machine-readable form.
     pub fn report(&self) -> BackupReport<'_> {
         let enabled = !self.backups.is_empty();
         let is_known = enabled && self.unknown == 0;
@@ -200,7 +201,7 @@ impl<'a> NodeReport<'a> {
 
 /// A new restore window with which the backup deletes more than before.
 pub struct ShorterWindow<'a> {
-    /// The node with the shortest window so far.
+    /// The backup state of the node that currently has the shortest window.
     pub backup: &'a NodeBackup,
     asked: Duration,
     effective: Duration,
@@ -210,7 +211,7 @@ impl<'a> ShorterWindow<'a> {
     /// The name of the window's setting.
     pub const SETTING: &'static str = "chronik.remote.restore.window.ms";
 
-    /// `None` without a backup, or if the window does not become shorter.
+    /// Returns `None` if there is no backup, or if the window does not become shorter.
     pub fn of(operations: &'a Operations, asked: Duration) -> Option<Self> {
         let window = |backup: &NodeBackup| backup.window.unwrap_or(Duration::MAX);
         let backups = operations.nodes.values().flat_map(|node| &node.backup);
@@ -229,8 +230,8 @@ impl<'a> ShorterWindow<'a> {
         now_ms.saturating_sub(window).max(0)
     }
 
-    /// The warning. `start` is [`Self::start_ms`] as text, and `lost` has the topics that were deleted before it,
-    /// if they are known.
+    /// The text of the warning. `start` is [`Self::start_ms`] as text, and `lost` lists the topics that were deleted
+    /// before that time, if they are known.
     pub fn warning(&self, start: &str, lost: Option<Vec<String>>) -> String {
         let before = (self.backup.window).map_or_else(|| "unlimited".to_owned(), span);
         let after = span(self.effective);

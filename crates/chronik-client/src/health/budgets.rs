@@ -1,12 +1,12 @@
-//! The budgets of nodes that are nearly or wholly used up, as warnings and problems.
+//! Reports the nodes' budgets that are nearly or fully used up, as warnings and problems.
 
 use chronik_findings::{Finding, Severity, Subject, code};
 
 use super::{Health, Overview};
 
-/// From this percentage on a budget gets a warning. The alert rule has the same threshold.
+/// A budget that is used to this percentage or more gets a warning. The alert rule has the same threshold.
 const WARNING_PERCENT: u64 = 90;
-/// From this percentage on the rest is too small to count on.
+/// A budget that is used to this percentage or more counts as exhausted, because the rest is too small to rely on.
 const EXHAUSTED_PERCENT: u64 = 99;
 
 pub(super) fn add_to(health: &mut Health, overview: &Overview) {
@@ -22,7 +22,7 @@ pub(super) fn add_to(health: &mut Health, overview: &Overview) {
                 )
             };
             match percent.unwrap_or(0) {
-                // A full disk is a problem of its own.
+                // A full disk is reported separately.
                 _ if name == "disk_space" && node.is_full() => {}
                 _ if name == "rebuild_space" => {
                     let (needed, room) = (budget.used.div_ceil(1 << 20), budget.limit >> 20);

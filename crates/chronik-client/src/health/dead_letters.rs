@@ -1,4 +1,5 @@
-//! Share groups whose dead-letter topic takes no letters: a warning at first, and a problem once one is lost.
+//! Reports the share groups that cannot write to their dead-letter topic: a warning at first, and a problem once a dead
+//! letter is lost.
 
 use std::collections::BTreeMap;
 

@@ -6,17 +6,17 @@ use chronik_findings::{Finding, Severity, Subject};
 use super::Health;
 use crate::diagnostics::{Reported, UNSUPPORTED};
 
-/// The lines for one code. The list of findings has all.
+/// The maximum number of text lines per finding code. The list of findings is not truncated.
 const LINES_MAX: usize = 5;
 
 impl Health {
-    /// The cause of a finding of the status is its whole line.
+    /// Adds a finding. Its cause is used as the complete line of text.
     pub(super) fn add(&mut self, finding: Finding) {
         self.lines(finding.severity).push(finding.cause.clone());
         self.findings.push(finding);
     }
 
-    /// Findings about the cluster as a whole.
+    /// Adds findings about the cluster as a whole.
     pub(super) fn add_all(&mut self, code: &Code, causes: impl IntoIterator<Item = String>) {
         self.add_all_as(code.severity, code, causes);
     }
@@ -32,7 +32,8 @@ impl Health {
         }
     }
 
-    /// Also gives every finding the start that the nodes remember.
+    /// Adds the findings that the nodes reported, and gives every finding the start time that the nodes have recorded
+    /// for it.
     pub(super) fn add_reported(&mut self, reported: &Reported) {
         for alike in reported
             .findings
@@ -49,7 +50,8 @@ impl Health {
             }));
         }
         self.findings.extend_from_slice(&reported.findings);
-        // The note about an unfinished upgrade names the older nodes.
+        // Nodes that are too old for the check are left out, because the note about an unfinished upgrade already names
+        // them.
         let missing = reported
             .unavailable
             .reasons()

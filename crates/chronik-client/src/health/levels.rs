@@ -1,4 +1,4 @@
-//! How far a rolling upgrade has come.
+//! The progress of a rolling upgrade.
 
 use chronik_types::{ChronikVersion, NodeId};
 
@@ -10,11 +10,11 @@ const FEATURE: &str = ChronikVersion::NAME;
 #[derive(PartialEq, Eq, Debug)]
 pub struct Levels {
     pub finalised: i16,
-    /// The highest that all registered nodes support; never below the finalised one.
+    /// The highest level that all registered nodes support; never below the finalised level.
     pub possible: i16,
-    /// The highest that any node supports.
+    /// The highest level that any node supports.
     pub newest: i16,
-    /// The nodes that do not support the newest.
+    /// The nodes that do not support the newest level.
     pub held_back_by: Vec<NodeId>,
 }
 
@@ -49,7 +49,7 @@ impl Levels {
         ))
     }
 
-    /// What is left to do of a rolling upgrade.
+    /// Describes the remaining steps of a rolling upgrade.
     pub fn pending(&self) -> Option<String> {
         self.obstacle().or_else(|| {
             (self.possible > self.finalised).then(|| {

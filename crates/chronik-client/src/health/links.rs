@@ -1,4 +1,4 @@
-//! The links between nodes that have a fault, and the nodes that have stepped aside or are cut off.
+//! Reports faulty links between nodes, and the nodes that have stepped aside or are cut off from the controller.
 
 use chronik_findings::{Severity, code};
 use chronik_types::{AsideCause, NodeId};
@@ -6,11 +6,13 @@ use chronik_types::{AsideCause, NodeId};
 use super::{Health, Node, Overview};
 use crate::FaultyLink;
 
-/// A zone that fails has more links than anyone reads. The JSON output has all.
+/// The maximum number of links named in the text, because a failed zone breaks too many to read. The JSON output lists
+/// all of them.
 const LINKS_NAMED: usize = 12;
 
 impl Overview {
-    /// Each with the node where it begins. Links to a node that is down or starting say nothing new, and are left out.
+    /// The faulty links, each with its source node. Links to a node that is down or starting add no information, and
+    /// are left out.
     pub(super) fn faulty_links(&self) -> impl Iterator<Item = (NodeId, &FaultyLink)> {
         let is_up =
             |node: &Node| node.not_ready.is_none() && (!node.is_silent() || self.is_serving(node));
@@ -35,7 +37,8 @@ impl Overview {
                 .is_some_and(|registered| !registered.fenced)
     }
 
-    /// Whether a node serves its cluster but not this command, which reaches others at their advertised addresses.
+    /// Whether a node is active in its cluster but does not respond to this command, although other nodes respond at
+    /// their advertised addresses.
     pub(super) fn is_lost_to_clients(&self, node: &Node) -> bool {
         node.is_silent() && node.not_ready.is_none() && self.is_serving(node) && self.is_chronik()
     }
@@ -59,7 +62,7 @@ pub(super) fn add_to(health: &mut Health, overview: &Overview) {
     }
 }
 
-/// Each as the end of a sentence about the node.
+/// A node's connectivity problems, each phrased to follow the words "node N".
 pub(super) fn node_problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
     let mut problems = Vec::new();
     if let Some(name) = overview

@@ -7,7 +7,7 @@ use chronik_types::words::some_of;
 
 use super::{Ailing, Overview, State};
 
-/// `None` unless such a log keeps a partition offline.
+/// Returns `None` unless a log that cannot be opened keeps a partition offline.
 pub(super) fn next_step(partitions: &[Ailing], overview: &Overview) -> Option<String> {
     let is_running = |id: &NodeId| {
         let registered = overview

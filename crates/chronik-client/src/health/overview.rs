@@ -1,8 +1,8 @@
-//! Everything that nodes tell about the cluster, at one moment.
+//! A snapshot of everything that the nodes report about the cluster.
 //!
-//! The leader of the metadata log is asked for nodes and topics where it can be reached, as its
-//! metadata is the newest; and each node how current its own is, how full its disk, and whether it can
-//! use its logs. Who takes too long is left out, and of a node in another cluster nothing else is asked.
+//! Nodes and topics are read from the leader of the metadata log if it is reachable, because its metadata is the
+//! newest. Each node is also queried for how current its metadata is, how full its disk is, and whether it can use its
+//! logs. A node that times out is left out, and a node in another cluster gets no further requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,9 +17,9 @@ use crate::{
     QuorumReplica, RegisteredNode, ReplicatedTopic, ShareDelivery,
 };
 
-/// How long a node may take to tell of itself.
+/// How long a node may take to report its own state.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// The same for a second opinion on the quorum.
+/// The timeout for describing the quorum through another node, after the first attempt has failed.
 const QUORUM_MAX: Duration = Duration::from_millis(1500);
 
 /// The nodes' reports about a cluster.
@@ -30,34 +30,34 @@ pub struct Overview {
     pub quorum: Result<Quorum, String>,
     pub nodes: BTreeMap<NodeId, Node>,
     pub topics: BTreeMap<String, ReplicatedTopic>,
-    /// Addresses that were named, where nodes of other clusters answer, with the ids of these.
+    /// The bootstrap addresses at which a node of another cluster responds, each with that cluster's id.
     pub strangers: BTreeMap<String, String>,
-    /// `None` if no node that responds is recent enough to describe them.
+    /// The cluster's operations, or `None` if no responding node runs a release that can describe them.
     pub operations: Option<Operations>,
     /// The open transactions of the partitions that could be checked.
     pub transactions: Vec<OpenTransaction>,
     pub tables: TablesStatus,
-    /// What the nodes have found themselves.
+    /// The findings that the nodes report themselves.
     pub reported: Reported,
     /// This machine's time.
     pub taken_at: Timestamp,
 }
 
-/// A node, registered or of the quorum, or both.
+/// A node that is a registered broker, a member of the quorum, or both.
 #[derive(Clone, Debug, Default)]
 pub struct Node {
     pub registered: Option<RegisteredNode>,
     pub replica: Option<QuorumReplica>,
-    /// What it says of itself, or why it says nothing.
+    /// The node's report of its own state, or the error of the request for it.
     pub image: Option<Result<NodeImage, String>>,
-    /// Why it is not ready, if it was reached and did not confirm that it is.
+    /// Why the node is not ready, if it was reached and did not confirm its readiness.
     pub not_ready: Option<String>,
-    /// The id of another cluster, if that is where it is.
+    /// The node's cluster id, if the node belongs to another cluster.
     pub elsewhere: Option<String>,
     pub disk: Option<NodeDisk>,
-    /// Where it cannot use its log.
+    /// The partitions whose logs are offline on this node.
     pub offline: Partitions,
-    /// The share groups whose dead letters have a fault.
+    /// The share groups that have a fault in writing their dead letters.
     pub dead_letter_faults: Vec<ShareDelivery>,
 }
 
@@ -68,14 +68,14 @@ type Words = fn(&ClientError) -> String;
 type Partitions = BTreeMap<String, Vec<PartitionId>>;
 
 impl Overview {
-    /// Asks all of it. `named` are the addresses that the cluster was to be reached through.
+    /// Queries the cluster. `bootstrap` has the addresses that the user gave for reaching it.
     pub async fn take(
         client: &Client,
         named: &[String],
         words: Words,
     ) -> Result<Self, ClientError> {
         let quorum = match client.describe_quorum().await {
-            // The cluster would only seem to have no controller.
+            // This error is returned, because the cluster would otherwise appear to have no controller.
             Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                 return Err(error);
             }
@@ -83,7 +83,7 @@ impl Overview {
         };
         let registered = client.describe_nodes(None).await?;
         let quorum = match quorum {
-            // The node that was asked may be cut off from a working cluster.
+            // The queried node may be cut off from a working cluster, so the other nodes are tried.
             Err(error) => quorum_of_any(client, &registered).await.ok_or(error),
             found => found,
         };
@@ -121,7 +121,7 @@ impl Overview {
         let reported = Box::pin(client.findings_of(responding, None)).await;
         for replica in quorum.iter().flat_map(|quorum| &quorum.replicas) {
             let node = nodes.entry(replica.node).or_default();
-            // With a new directory a node is there twice; the one that is heard counts.
+            // A node with a new data directory is listed twice. The entry that the controller has heard from is used.
             let is_heard = |known: &QuorumReplica| known.heard_ago.is_some();
             if !node.replica.as_ref().is_some_and(is_heard) {
                 node.replica = Some(replica.clone());
@@ -146,7 +146,7 @@ impl Overview {
         self.operations.as_ref()?.nodes.get(&id)
     }
 
-    /// Whether the nodes are of our kind.
+    /// Whether the cluster runs Chronik, as opposed to Apache Kafka.
     pub fn is_chronik(&self) -> bool {
         let mut nodes = self.nodes.values();
         nodes.any(|node| matches!(node.image, Some(Ok(_))))
@@ -165,7 +165,7 @@ async fn quorum_of_any(
 ) -> Option<Quorum> {
     let mut asked = JoinSet::new();
     for addr in nodes.values().map(|node| node.addr.clone()) {
-        // A request that is given up must not delay the next one to that node.
+        // Separate connections keep a request that times out from delaying the next request to that node.
         let client = client.with_own_connections();
         asked.spawn(async move {
             tokio::time::timeout(QUORUM_MAX, client.quorum_at(&addr))
@@ -181,7 +181,7 @@ async fn quorum_of_any(
     }
 }
 
-/// What the leader knows, if it can be reached from here.
+/// The nodes and topics according to the leader of the metadata log, if it is reachable from here.
 async fn newest(client: &Client, leader: Option<&str>) -> Option<Known> {
     leader?;
     let nodes = client.describe_nodes(leader).await.ok()?;
@@ -199,7 +199,7 @@ async fn open_transactions(
     }
     match tokio::time::timeout(ANSWER_MAX, client.open_transactions(None)).await {
         Ok(Ok(found)) => found.open,
-        // The node that does not respond is reported as a problem of its own.
+        // A node that does not respond is reported separately.
         Ok(Err(_)) | Err(_) => Vec::new(),
     }
 }
@@ -217,7 +217,7 @@ async fn operations(client: &Client, addresses: &[&String]) -> Option<Operations
     tokio::time::timeout(ANSWER_MAX, first).await.ok()?
 }
 
-/// Asks all at once: one that is gone takes its time.
+/// Queries all nodes concurrently, because a node that is down takes long to time out.
 async fn ask_all(
     client: &Client,
     nodes: BTreeMap<NodeId, RegisteredNode>,
@@ -232,7 +232,7 @@ async fn ask_all(
     asked.join_all().await.into_iter().collect()
 }
 
-/// Who is in another cluster at the addresses that were named, but for those of `known` nodes.
+/// Finds the bootstrap addresses that lead to another cluster. The addresses of `known` nodes are skipped.
 async fn strangers(
     client: &Client,
     named: &[String],
@@ -243,7 +243,7 @@ async fn strangers(
         let (client, addr) = (client.clone(), addr.clone());
         asked.spawn(async move {
             let other = tokio::time::timeout(ANSWER_MAX, other_cluster(&client, &addr)).await;
-            // One that does not answer is no news: others were named beside it.
+            // An address that does not respond is not reported, because other bootstrap addresses were given too.
             Some((addr, other.ok()?.ok()??))
         });
     }
@@ -262,7 +262,7 @@ async fn other_cluster(client: &Client, addr: &str) -> Result<Option<String>, Cl
     }
 }
 
-/// What a node leads, and what it lags behind in: a log that it cannot use shows there.
+/// The partitions that a node leads or is out of sync for. If the node has an offline log, it is among these.
 fn doubtful(id: NodeId, topics: &BTreeMap<String, ReplicatedTopic>) -> Partitions {
     let mut found = Partitions::new();
     for (name, topic) in topics {
@@ -292,9 +292,9 @@ async fn ask(
     let told = async {
         node.elsewhere = other_cluster(client, &addr).await?;
         if node.elsewhere.is_none() {
-            // Stays if the time runs out, as it can while a node opens many partitions.
+            // This reason remains if the requests time out, as they can while a node opens many partitions.
             node.not_ready = Some("it accepts connections but does not respond".to_owned());
-            // A server that is no Chronik tells nothing of its image.
+            // A server other than Chronik reports no metadata image.
             let image = client.node_image(&addr).await?;
             node.not_ready = image.as_ref().and_then(|image| image.pending_stage.clone());
             node.image = image.map(Ok);

@@ -1,4 +1,4 @@
-//! What the loss of one rack would stop, in a cluster that spans several.
+//! Warns if the loss of one rack would stop the quorum or a partition, in a cluster that spans several racks.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ pub(super) fn warnings(overview: &Overview) -> Vec<String> {
             voters.iter().filter(|id| is_inside(id)).count(),
             voters.len(),
         );
-        // Fewer voters have a warning of their own.
+        // A quorum of fewer than three voters gets a separate warning.
         if all > 2 && 2 * inside >= all {
             warnings.push(format!("rack {rack:?} has {inside} of the {all} voters, so its loss leaves the cluster without a controller; spread the voters over three racks"));
         }

@@ -18,8 +18,8 @@ pub struct Status {
 }
 
 impl Status {
-    /// Whether a node takes part as a broker. While nobody leads the metadata log nobody fences who is
-    /// gone: then it counts whether it answers here.
+    /// A node's state as a broker. Without a controller no broker is fenced, so the state then depends on whether the
+    /// node responds to this command.
     pub fn state(&self, node: &Node) -> &'static str {
         let has_controller = self.overview.quorum.is_ok();
         match &node.registered {
@@ -33,7 +33,7 @@ impl Status {
         }
     }
 
-    /// What a node does for the metadata log.
+    /// A node's role in the metadata quorum.
     pub fn role(&self, id: NodeId, node: &Node) -> Option<&'static str> {
         let replica = node.replica.as_ref()?;
         let leader = self.overview.quorum.as_ref().ok()?.leader;
@@ -44,7 +44,7 @@ impl Status {
         })
     }
 
-    /// The number of internal topics and of their partitions, or the same of all other topics.
+    /// Counts the topics and their partitions: the internal topics if `internal` is set, and all others if not.
     pub fn topic_counts(&self, internal: bool) -> (usize, usize) {
         let topics = self.overview.topics.values();
         let topics = topics.filter(|topic| topic.internal == internal);
@@ -148,7 +148,7 @@ impl Status {
     }
 }
 
-/// How far a node is on its way out of the cluster; `None` if it stays.
+/// The state of a node's drain or removal, or `None` if the node stays in the cluster.
 pub const fn drain(state: &NodeState) -> Option<&'static str> {
     match state.drain {
         DrainState::Off => None,
@@ -158,7 +158,7 @@ pub const fn drain(state: &NodeState) -> Option<&'static str> {
     }
 }
 
-/// The bytes that the moves have copied, and those that they copy in all.
+/// The bytes that the moves have copied so far, and the total that they must copy.
 pub fn moved_bytes(moves: &[MoveProgress]) -> (u64, u64) {
     let copied = moves.iter().map(|m| m.copied_bytes.min(m.planned.bytes));
     (copied.sum(), moves.iter().map(|m| m.planned.bytes).sum())

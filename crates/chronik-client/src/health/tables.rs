@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 
 use super::Health;
 
-/// A gap is a warning for this long. The table keeps its record for longer.
+/// How long a gap causes a warning. The table keeps its record of the gap for longer.
 const GAP_WARNING_MS: i64 = 86_400_000;
 
 /// The tables that a user may describe, at one moment.
@@ -21,15 +21,16 @@ pub struct TablesStatus {
     pub url: Option<String>,
     /// Whether every writer has a schema registry, without which rows have no typed columns.
     pub has_registry: bool,
-    /// By their topics' names.
+    /// The tables, ordered by topic name.
     pub tables: Vec<TableStatus>,
     /// The nodes that did not respond.
     pub silent_nodes: Vec<i32>,
-    /// Each as a sentence.
+    /// The problems, each as a sentence.
     pub problems: Vec<String>,
-    /// Each as a sentence.
+    /// The warnings, each as a sentence.
     pub warnings: Vec<String>,
-    /// The problem that names the tables whose writers do not respond, which may be so only from here.
+    /// The problem that names the tables whose writers do not respond. The writers may be unreachable only from this
+    /// machine.
     #[serde(skip)]
     pub(super) unchecked: Option<String>,
 }
@@ -37,78 +38,78 @@ pub struct TablesStatus {
 /// One table. A figure is `None` until its writer knows it.
 #[derive(Clone, Debug, Serialize)]
 pub struct TableStatus {
-    /// Its topic.
+    /// The table's topic.
     pub topic: String,
-    /// The worst that applies.
+    /// The worst state that applies.
     pub state: TableState,
-    /// The node that writes it.
+    /// The node that writes the table.
     pub writer: Option<i32>,
-    /// Its `chronik.table.interval.ms`.
+    /// The table's `chronik.table.interval.ms`.
     pub interval_ms: i64,
-    /// Including the bad ones.
+    /// The number of rows, including the bad ones.
     pub rows: Option<i64>,
     /// The rows that were written with a `kafka_error`.
     pub bad_rows: Option<i64>,
-    /// The committed offsets that it lacked at its latest round.
+    /// The number of committed offsets that the table lacked in the writer's latest round.
     pub lag_offsets: Option<i64>,
-    /// It has every record that was committed longer ago.
+    /// The table has every record that was committed longer ago than this.
     pub lag_ms: Option<i64>,
-    /// The time of its newest version.
+    /// The commit time of the table's newest version.
     pub committed_ms: Option<i64>,
-    /// Why it has its state, if it is failing or stopped.
+    /// The reason, if the table is failing or stopped.
     pub error: Option<String>,
-    /// Why its latest merge, removal of expired rows or sweep has failed. Rows are still added.
+    /// The error of the latest maintenance: a merge, a removal of expired rows or a sweep. Rows are still added.
     pub upkeep_error: Option<String>,
-    /// The latest ones.
+    /// The most recent gaps.
     pub gaps: Vec<Gap>,
-    /// The columns that have a field which an earlier column has in other rows.
+    /// The additional columns of fields that have changed. Other rows have the same field in an earlier column.
     pub second_columns: Vec<SecondColumn>,
-    /// When the old files with erased rows expire; `None` once the last is deleted.
+    /// When the old files with erased rows expire, or `None` once the last such file is deleted.
     pub erased_until_ms: Option<i64>,
-    /// The former topic whose rows a stopped table has.
+    /// For a stopped table, the id of the former topic whose rows it holds.
     #[serde(skip)]
     pub former_topic: Option<TopicId>,
-    /// Whether a restore or a migration has made its topic.
+    /// Whether the topic was created by a restore or a migration.
     #[serde(skip)]
     pub is_imported: bool,
 }
 
-/// Where a table's position was outside its log.
+/// An offset range that was found when a table's position was outside its topic's log.
 #[derive(Clone, Debug, Serialize)]
 pub struct Gap {
     partition: i32,
     from: i64,
     to: i64,
     found_ms: i64,
-    /// What that means for the rows.
+    /// A sentence on how the gap affects the rows.
     pub text: String,
 }
 
-/// A query of the field must read both columns.
+/// An additional column for a field that has changed. A query of the field must read both columns.
 #[derive(Clone, Debug, Serialize)]
 pub struct SecondColumn {
     name: String,
     first_column: String,
-    /// As a sentence.
+    /// The explanation as a sentence.
     pub text: String,
 }
 
 /// What a table is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TableState {
-    /// It has had all records within two intervals and a minute.
+    /// The table was fully caught up within the last two intervals plus a minute.
     Current,
-    /// It has not had all records since its writer took it, a short time ago.
+    /// The writer took over the table recently, and has not caught up yet.
     Starting,
-    /// It takes records, and has not had all for longer.
+    /// Records are being added, but the table has not caught up for longer than two intervals plus a minute.
     Behind,
-    /// Its topic is being imported.
+    /// The table's topic is being imported.
     Waiting,
-    /// It is tried again.
+    /// Writing has failed, and is being retried.
     Failing,
-    /// It has the rows of a former topic, and needs `chronik table resume`.
+    /// The table has the rows of a former topic, and needs `chronik table resume`.
     Stopped,
-    /// Its writer does not respond.
+    /// The table's writer does not respond.
     Unknown,
 }
 
@@ -127,7 +128,7 @@ impl SecondColumn {
 }
 
 impl TableState {
-    /// As in text and JSON.
+    /// The state's name in text and JSON output.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Current => "current",
@@ -148,13 +149,14 @@ impl Serialize for TableState {
 }
 
 impl TablesStatus {
-    /// A node that did not respond has `None`.
+    /// Combines the nodes' responses. The entry of a node that did not respond is `None`.
     pub(crate) fn of(responses: &BTreeMap<NodeId, Option<Response>>, now: Timestamp) -> Self {
         let responding = responses
             .iter()
             .filter_map(|(id, it)| Some((id.get(), it.as_ref()?)));
         let responding: BTreeMap<_, _> = responding.collect_btree();
-        // While leadership moves, the nodes disagree, and one that claims a table is right.
+        // While leadership moves, the nodes disagree on a table's writer. A node that names itself as the writer takes
+        // precedence.
         let (mut described, mut reports) = (BTreeMap::new(), BTreeMap::new());
         for (id, response) in &responding {
             reports.extend(response.reports.iter().map(|it| ((*id, &*it.name), it)));
@@ -259,7 +261,7 @@ impl TablesStatus {
     }
 }
 
-/// One outage fails every table, each with its own text.
+/// Lists the first few errors and summarizes the rest, because one outage fails every table, each with its own message.
 fn first_errors(tables: &[TableStatus], of: fn(&TableStatus) -> &Option<String>) -> Vec<String> {
     const NAMED_MAX: usize = 5;
     let failed = tables
@@ -329,7 +331,7 @@ impl TableStatus {
 mod tests {
     use super::*;
 
-    /// Node 1 writes `a`, and node 2 `b`.
+    /// A response in which node 1 writes table `a`, and node 2 writes table `b`.
     fn response(url: &str, report: TableReport) -> Option<Response> {
         let tables = [("a", 1), ("b", 2)].map(|(name, writer_id)| DescribedTable {
             name: name.into(),

@@ -1,4 +1,4 @@
-//! Clusters of three in which one thing is wrong at a time.
+//! Tests of the health rules on three-node clusters with one fault at a time.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ fn partition(leader: Option<i32>, replicas: &[i32], isr: &[i32]) -> ReplicatedPa
     }
 }
 
-/// Three nodes with everything, one topic with two partitions.
+/// Three caught-up nodes, and one topic with two partitions.
 fn healthy() -> Overview {
     let moment = Some(Duration::from_millis(40));
     let replica = |node| QuorumReplica {
@@ -474,7 +474,7 @@ fn what_a_node_lacks_counts_from_its_own_image_where_it_can_be_asked() {
 
 #[test]
 fn a_hanging_transaction_is_a_problem_and_a_long_one_a_note() {
-    // One that no coordinator has started is hanging.
+    // A transaction that no coordinator has started is hanging.
     let open = |(partition, started): (i32, Option<i64>)| OpenTransaction {
         topic: "orders".to_owned(),
         partition: PartitionId::new(partition),

@@ -1,4 +1,4 @@
-//! The transactions that hold a last stable offset back, as a problem, a note and JSON.
+//! Reports the transactions that hold back a last stable offset: as a problem, as a note, or in JSON.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use chronik_types::words::span;
 use super::Overview;
 use crate::{OpenTransaction, json};
 
-/// A transaction that has been open for this long is worth a note.
+/// A transaction that has been open for this long is reported as a note.
 const LONG: Duration = Duration::from_secs(10);
 
 /// Names the first hanging transaction, and counts the others.

@@ -65,7 +65,7 @@ pub(super) fn single_point_of_failure(overview: &Overview) -> Option<String> {
     ))
 }
 
-/// Names the nodes that become voters without a command, if one of them is running.
+/// Names the nodes that will become voters automatically, if at least one of them is running.
 fn promotion(overview: &Overview) -> Option<String> {
     let node = |id: &NodeId| overview.nodes.get(id);
     let intended = |id: &NodeId| Some(&node(id)?.image.as_ref()?.as_ref().ok()?.intended_voters);
@@ -79,7 +79,7 @@ fn promotion(overview: &Overview) -> Option<String> {
             .flatten()
             .copied(),
     );
-    // A node offers its vote only if its own settings list it.
+    // A node offers to become a voter only if its own settings list it as one.
     pending.retain(|id| intended(id).is_none_or(|own| own.contains(id)));
     pending.retain(|id| replica(id).is_none_or(|replica| !replica.voter));
     let is_running = |id: &NodeId| {

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// An assignor that the Java client and librdkafka have too.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Assignor {
-    /// Each subscriber of a topic gets a run of its partitions.
+    /// Each subscriber of a topic gets a contiguous range of its partitions.
     Range,
     /// The partitions of all topics go to the subscribers in turn.
     RoundRobin,
 }
 
 impl Assignor {
-    /// Its name in the protocol.
+    /// The assignor's name in the protocol.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Range => "range",

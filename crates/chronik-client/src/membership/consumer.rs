@@ -15,7 +15,7 @@ use crate::share::new_member_id;
 use crate::{Client, ClientError, Connection};
 
 const HEARTBEAT: i16 = 1;
-/// The first version that members of this protocol may use.
+/// The first version of OffsetCommit that members of this protocol may use.
 const OFFSET_COMMIT: i16 = 9;
 
 /// Partitions by topic id.
@@ -36,7 +36,8 @@ impl Membership {
     /// The epoch of a heartbeat that leaves the group.
     pub const LEAVE_EPOCH: i32 = -1;
 
-    /// A member of the consumer protocol. The broker assigns, and sets the session timeout.
+    /// Creates a member that uses the consumer protocol, in which the broker assigns the partitions and sets the
+    /// session timeout.
     pub fn in_consumer_protocol(group: &str, options: MembershipOptions) -> Self {
         Self {
             member_id: new_member_id().to_string(),
@@ -45,7 +46,7 @@ impl Membership {
         }
     }
 
-    /// Sends ConsumerGroupHeartbeat. A partition that `owned` lacks is revoked.
+    /// Sends ConsumerGroupHeartbeat. Omitting a partition from `owned` confirms its revocation.
     pub fn reconcile<'a>(
         &'a self,
         coordinator: &'a Connection,
@@ -92,7 +93,7 @@ impl Client {
         group: &'a str,
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            // An unknown member that leaves changes nothing.
+            // The probe is a leave request of an unknown member, which does not change the group.
             let request = m::ConsumerGroupHeartbeatRequest {
                 group_id: group.into(),
                 member_id: new_member_id(),
@@ -101,7 +102,7 @@ impl Client {
             };
             let key = CoordinatorKey::Group(group);
             let checked =
-                self.coordinated(
+                self.call_coordinator(
                     key,
                     &request,
                     HEARTBEAT,

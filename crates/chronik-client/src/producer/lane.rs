@@ -1,14 +1,15 @@
-//! One partition's way from queue to log: batches, a window in flight, and trying again in order.
+//! A lane sends the records of one partition: it builds batches, keeps a window of them in flight, and retries them in
+//! order.
 //!
 //! ```text
-//! queued ─ fill ─► Flight ─ answered ─► delivered
-//!                    ▲  └─ retriable ─► all others answered too ─ wait ─┐
-//!                    └────────────── everything left is sent again ◄────┘
+//! queued ─ fill ─► in flight ─ acknowledged ─► delivered
+//!                    ▲  └─ retriable ─► all other responses ─ back off ─┐
+//!                    └─────────── all failed batches are resent ◄───────┘
 //! ```
-//! Answers are looked at from the front of the window only. Keeps, with idempotence: a batch keeps
-//! its sequence number through all tries; once one has failed for good the numbers after it can
-//! never be accepted, so everything behind it fails too and the lane goes on with a new id.
-//! A transactional lane cannot change its id: it fails every later record.
+//! Responses are handled only from the front of the window. With idempotence, a batch keeps its
+//! sequence number across retries. Once a batch has failed permanently, the broker can never accept
+//! the later sequence numbers, so all later batches in flight fail too and the lane gets a new id.
+//! A transactional lane cannot change its producer id, so it fails every later record.
 //! All batches in flight use one connection: a broker without state for the producer accepts any
 //! sequence, so a batch must not overtake an earlier one.
 
@@ -31,7 +32,7 @@ use super::{Acks, Core, Delivered, ProducerRecord, Queued, SendError};
 use crate::client::ProducerIdentity;
 use crate::{ClientError, Connection};
 
-/// The last version of Produce that names topics by their names.
+/// The last version of Produce that identifies topics by name.
 const LAST_WITH_NAMES: i16 = 12;
 
 /// The last version of Produce that does not add its partition to the transaction (KIP-890).
@@ -39,21 +40,21 @@ const LAST_WITHOUT_IMPLICIT_ADD: i16 = 11;
 
 type Answer = Pin<Box<dyn Future<Output = Result<Delivered, ClientError>> + Send>>;
 
-/// A batch under way.
+/// A batch in flight.
 struct Flight {
     batch: Bytes,
     waiting: Vec<Waiting>,
     created: Instant,
-    /// A try ended without saying whether it was written.
+    /// Whether an attempt ended without showing if the batch was written.
     maybe_written: bool,
     answer: Answer,
 }
 
-/// Who wants to know about one record.
+/// A record in a batch, with the channel for its result.
 struct Waiting {
     done: oneshot::Sender<Result<Delivered, SendError>>,
     permit: OwnedSemaphorePermit,
-    /// Kept only if its batch may be split.
+    /// The record itself, which is kept only if its batch may be split.
     record: Option<ProducerRecord>,
 }
 
@@ -64,9 +65,9 @@ pub(super) struct Lane {
     records: mpsc::UnboundedReceiver<Queued>,
     /// The records that did not fit into the last batch.
     held: VecDeque<Queued>,
-    /// The size from which a batch takes no more records. It is halved when the topic refuses a batch as too large.
+    /// The size at which a batch is full. It is halved when the broker rejects a batch as too large.
     batch_bytes: usize,
-    /// The largest batch that the partition has accepted from the current producer id.
+    /// The size of the largest batch that the partition has accepted from the current producer id.
     accepted_bytes: usize,
     window: VecDeque<Flight>,
     /// The connection that the newest batch in the window was sent on, if it was sent.
@@ -99,7 +100,7 @@ impl Lane {
         }
     }
 
-    /// Runs until the producer is gone and everything has its result.
+    /// Runs until the producer is dropped and every record has its result.
     pub(super) async fn run(mut self) {
         let mut open = true;
         while open || !self.window.is_empty() || !self.held.is_empty() {
@@ -117,7 +118,8 @@ impl Lane {
         }
     }
 
-    /// A batch behind one that is split would be written before its records.
+    /// Whether another batch may be sent. None may follow a batch that could be split, because it would be written
+    /// before that batch's records.
     fn has_room(&self) -> bool {
         let options = &self.core.options;
         let may_be_split =
@@ -125,7 +127,7 @@ impl Lane {
         self.window.len() < options.in_flight && !self.window.back().is_some_and(may_be_split)
     }
 
-    /// Makes a batch that begins with this record, and sends it.
+    /// Builds a batch that begins with this record, and sends it.
     async fn ship(&mut self, first: Queued) {
         let mut builder = BatchBuilder::new(self.core.options.codec);
         let mut waiting = Vec::new();
@@ -136,7 +138,7 @@ impl Lane {
         {
             self.add(&mut builder, &mut waiting, record);
         }
-        // A record that did not fit goes first.
+        // A record that did not fit is the first of the next batch.
         if let Some(record) = self.held.pop_front() {
             earlier.push_front(record);
         }
@@ -158,7 +160,7 @@ impl Lane {
                     self.add(&mut builder, &mut waiting, record);
                 }
             };
-            // A full batch does not wait, and one that is not full waits long enough.
+            // The batch is sent once it is full or the linger time has passed.
             let _ = tokio::time::timeout(linger, fill).await;
         }
         if waiting.is_empty() {
@@ -217,7 +219,7 @@ impl Lane {
         }
     }
 
-    /// Gives the batch its place in the producer's sequence.
+    /// Sets the batch's producer id, epoch and sequence number, and builds the batch.
     async fn stamp(&mut self, mut builder: BatchBuilder) -> Result<Bytes, ClientError> {
         let count = builder.count();
         if self.core.options.idempotent {
@@ -243,7 +245,7 @@ impl Lane {
         Ok(batch)
     }
 
-    /// Sends a batch to whoever leads; a failure to do so is an answer too.
+    /// Sends a batch to the partition's leader. A failure to send is returned through the response future.
     async fn transmit(&mut self, batch: &Bytes) -> Answer {
         match self.try_transmit(batch).await {
             Ok(answer) => answer,
@@ -302,7 +304,7 @@ impl Lane {
         }))
     }
 
-    /// The batch at the front of the window has its answer.
+    /// Handles the response for the batch at the front of the window.
     async fn settle(&mut self, answer: Result<Delivered, ClientError>) {
         match answer {
             Ok(delivered) => {
@@ -342,7 +344,7 @@ impl Lane {
         self.core.options.splits_batches && is_too_large && is_alone
     }
 
-    /// Queues the records of the only batch in flight again, for batches of half its size.
+    /// Requeues the records of the only batch in flight, to be sent in batches of half its size.
     fn split(&mut self) {
         let Some(flight) = self.window.pop_front() else {
             return;
@@ -371,14 +373,14 @@ impl Lane {
         self.batch_bytes = self.batch_bytes.min(bytes) / 2;
     }
 
-    /// The batch at the front has failed for good.
+    /// Fails the batch at the front of the window permanently. With idempotence, the later batches in flight fail too.
     fn refuse(&mut self, cause: ClientError) {
         if let Some(front) = self.window.pop_front() {
             self.fail(front.waiting, &cause, front.maybe_written);
         }
         if self.core.options.idempotent {
             for flight in std::mem::take(&mut self.window) {
-                // Its own answer is not known, and will not be.
+                // This batch's response is never read, so the batch may have been written.
                 self.fail(flight.waiting, &ClientError::EarlierFailed, true);
             }
             self.identity = None;
@@ -388,7 +390,7 @@ impl Lane {
     }
 
     fn fail(&self, waiting: Vec<Waiting>, cause: &ClientError, maybe_written: bool) {
-        // Before the permits are released, so that a commit sees the failure after its flush.
+        // The failure is recorded before the permits are released, so that a commit sees it after its flush.
         self.core.record_failure(cause);
         for one in waiting {
             let cause = cause.clone();
@@ -399,12 +401,12 @@ impl Lane {
         }
     }
 
-    /// Waits until nothing is under way any more, then sends what is left again, in order.
+    /// Waits for the responses to all batches in flight, then resends the failed batches in order.
     async fn recover(&mut self, error: &ClientError) {
         tracing::debug!(topic = %self.topic, partition = %self.partition, %error, "sending again");
         let mut left = VecDeque::new();
         for (index, mut flight) in std::mem::take(&mut self.window).into_iter().enumerate() {
-            // The answer of the first is what brought us here.
+            // The first batch's response was already consumed: it is `error`.
             let answer = match index {
                 0 => Err(error.clone()),
                 _ => (&mut flight.answer).await,
@@ -420,7 +422,7 @@ impl Lane {
         }
         tokio::time::sleep(self.backoff).await;
         self.backoff = (self.backoff * 2).min(self.core.client.backoff().max);
-        self.core.client.doubt(&self.topic);
+        self.core.client.mark_metadata_stale(&self.topic);
         for mut flight in left {
             flight.answer = self.transmit(&flight.batch).await;
             self.window.push_back(flight);
@@ -436,13 +438,13 @@ impl Flight {
                 offset: offsets.map(|base| Offset::new(base + index)),
                 ..first
             };
-            // Whoever dropped the delivery does not want to know.
+            // The caller may have dropped its `Delivery`.
             let _ = one.done.send(Ok(delivered));
         }
     }
 }
 
-/// What an answer says about the one batch it is about.
+/// Extracts the result of the single batch from a Produce response.
 fn judge(
     subject: &str,
     partition: PartitionId,
@@ -457,7 +459,7 @@ fn judge(
             api: ApiKey::Produce,
             subject: subject.to_owned(),
         })?;
-    // The server has it, and has forgotten where.
+    // DUPLICATE_SEQUENCE_NUMBER is a success: the server has the batch, but no longer knows its offset.
     if answer.error_code != ErrorCode::DuplicateSequenceNumber.code() {
         let message = answer.error_message.as_deref();
         ClientError::check(ApiKey::Produce, subject, answer.error_code, message)?;
@@ -470,7 +472,7 @@ fn judge(
     })
 }
 
-/// The next record: the one held back, or the next of the queue.
+/// Returns the next record, taking held records before those in the queue.
 async fn next(
     held: &mut VecDeque<Queued>,
     records: &mut mpsc::UnboundedReceiver<Queued>,

@@ -1,9 +1,10 @@
-//! Which partition a record goes to: by its key as Kafka's own producer does, so that keys of
-//! both end up together; without a key a batch's worth to one partition, then to the next.
+//! Chooses a record's partition. Keys are hashed as in Kafka's Java producer, so that both producers send a key to the
+//! same partition. Records without a key fill one batch for a partition, then move on to the next partition.
 
 use chronik_types::PartitionId;
 
-/// The partition of a key among `count` (at least 1): Murmur2 of its bytes, without the sign.
+/// The partition of a key, out of `count` partitions (at least 1). It is derived from the key's Murmur2 hash with the
+/// sign bit cleared.
 pub fn partition_for_key(key: &[u8], count: i32) -> PartitionId {
     let positive = (murmur2(key) & 0x7fff_ffff).cast_signed();
     PartitionId::new(positive % count.max(1))
@@ -33,7 +34,7 @@ fn murmur2(data: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// Turns between partitions for records without a key.
+/// Rotates through the partitions for records without a key.
 #[derive(Debug, Default)]
 pub(super) struct Rotation {
     partition: i32,

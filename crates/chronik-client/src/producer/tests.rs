@@ -1,4 +1,4 @@
-//! A producer against the fake node, with faults.
+//! Tests of the producer against the fake node, with injected faults.
 
 use chronik_protocol::ApiKey;
 use chronik_types::ErrorCode;
@@ -9,7 +9,7 @@ use crate::fake::{Fake, Fault};
 
 fn options() -> ProducerOptions {
     ProducerOptions {
-        // A record a batch.
+        // One record per batch.
         batch_bytes: 1,
         delivery_timeout: Duration::from_secs(5),
         ..ProducerOptions::default()
@@ -34,7 +34,7 @@ fn value(text: impl Into<String>) -> ProducerRecord {
     }
 }
 
-/// Sends `0`, `1`, ... to partition 0 and gives the results.
+/// Sends `0`, `1`, ... to partition 0 and returns the results.
 async fn send(producer: &Producer, count: usize) -> Vec<Result<Delivered, SendError>> {
     let mut deliveries = Vec::new();
     for n in 0..count {
@@ -103,7 +103,7 @@ async fn batches_gather_what_waits_up_to_their_size() {
 
 #[tokio::test]
 async fn an_idempotent_producer_writes_once_and_in_order_through_any_retriable_fault() {
-    // Every place of the window, and every kind of fault.
+    // Injects every kind of fault at every position of the in-flight window.
     let faults = [
         Fault::Code(ErrorCode::NotLeaderOrFollower),
         Fault::Code(ErrorCode::NotEnoughReplicas),
@@ -151,7 +151,7 @@ async fn a_final_refusal_fails_what_is_behind_it_in_flight_and_the_next_record_s
     let refused = results[0].clone().unwrap_err();
     assert_eq!(refused.cause.code(), Some(ErrorCode::MessageTooLarge));
     assert!(!refused.maybe_written);
-    // Each of the others is either refused with it or written under another id, never both.
+    // Each later record either fails with the first or is written under a new producer id, never both.
     let written: Vec<_> = (0..3).filter(|n| results[*n].is_ok()).collect();
     let expected: Vec<_> = written.iter().map(ToString::to_string).collect();
     assert_eq!(fake.values("t", 0), expected);
@@ -178,7 +178,7 @@ async fn without_idempotence_a_refusal_costs_its_own_batch_only() {
 
 #[tokio::test]
 async fn a_failure_says_whether_the_record_may_have_been_written() {
-    // With one try, and with several.
+    // A timeout of 0 allows one attempt, and 60 ms allows several.
     for (fault, timeout, maybe_written) in [
         (Fault::Code(ErrorCode::NotEnoughReplicas), 0, false),
         (Fault::Code(ErrorCode::NotEnoughReplicas), 60, false),
@@ -252,7 +252,7 @@ async fn a_full_buffer_makes_send_wait_and_flush_waits_for_everything() {
     let producer = Producer::new(client(&fake).await, options).await.unwrap();
     for n in 0..50 {
         assert!(producer.buffer.available_permits() <= 200);
-        // Larger than the whole buffer, now and then: it takes all of it.
+        // Every tenth record is larger than the buffer, and reserves all of it.
         let text = "x".repeat(if n % 10 == 0 { 500 } else { 5 });
         drop(producer.send("t", None, value(text)).await.unwrap());
     }

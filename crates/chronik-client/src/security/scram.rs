@@ -17,8 +17,8 @@ use ring::{digest, hmac, pbkdf2};
 
 use super::{Secret, SecurityError};
 
-/// Fewer iterations would let a false broker guess the password cheaply; more would stall the client.
-/// Kafka stores 4096 to 16384.
+/// The accepted iteration counts. Fewer would let an impostor broker guess the password cheaply, and more would stall
+/// the client. Kafka stores 4096 to 16384.
 const ITERATIONS: RangeInclusive<u32> = 4096..=262_144;
 
 /// The hash function of a SCRAM credential, with Kafka's id.
@@ -42,7 +42,7 @@ impl ScramMechanism {
         }
     }
 
-    /// Reads the name, in any case.
+    /// Parses a mechanism name, ignoring case.
     pub fn parse(name: &str) -> Option<Self> {
         let mut all = Self::ALL.into_iter();
         all.find(|mechanism| mechanism.name().eq_ignore_ascii_case(name))

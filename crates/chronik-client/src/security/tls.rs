@@ -24,12 +24,12 @@ pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     connector.connect(name, stream).await
 }
 
-/// The cause of an I/O error, if it lies in the TLS settings. With TLS 1.3 the rejection of a client
-/// certificate arrives after the handshake, as the error of the first read.
+/// The cause of an I/O error, if the TLS settings are at fault. With TLS 1.3 the rejection of a client certificate
+/// arrives after the handshake, as the error of the first read.
 pub(crate) fn cause(error: &io::Error) -> Option<SecurityError> {
     Some(match error.get_ref()?.downcast_ref::<Error>()? {
         Error::InvalidCertificate(error) => match error {
-            // A trusted CA that only has the issuer's name gives a bad signature.
+            // `BadSignature` occurs if a trusted CA has the same name as the issuer but a different key.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
                 SecurityError::UntrustedCertificate
             }
@@ -51,7 +51,7 @@ pub(crate) fn cause(error: &io::Error) -> Option<SecurityError> {
             | Alert::DecryptError
             | Alert::AccessDenied),
         ) => SecurityError::ClientCertificateRejected(format!("{alert:?}")),
-        // Another connection may well succeed after these.
+        // These errors may be transient, so a new connection may succeed.
         Error::AlertReceived(Alert::CloseNotify | Alert::UserCanceled | Alert::InternalError)
         | Error::DecryptError => return None,
         error => SecurityError::Tls(error.to_string()),

@@ -23,13 +23,13 @@ const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Default)]
 pub(super) struct Acquired {
-    /// In the order in which the records were returned, which is ascending within a partition.
+    /// The acquired offsets in the order in which their records were returned, which is ascending within a partition.
     runs: Vec<Run>,
-    /// How many of the first records are accepted.
+    /// The number of accepted records, counted from the first.
     pub(super) accepted: usize,
 }
 
-/// Consecutive offsets that all have a record, or all have none.
+/// A range of consecutive offsets, of which either all or none have a record.
 struct Run {
     key: Key,
     offsets: Range<i64>,
@@ -105,7 +105,7 @@ impl Acquired {
         self.runs.iter().all(|run| partitions.contains(&run.key))
     }
 
-    /// One acknowledgement for every acquired offset.
+    /// Builds the acknowledgement batches, which cover every acquired offset once.
     pub(super) fn acknowledgements(&self) -> BTreeMap<Key, Vec<AcknowledgementBatch>> {
         let mut batches = BTreeMap::<Key, Vec<_>>::new();
         let mut accepted = i64::try_from(self.accepted).unwrap_or(i64::MAX);

@@ -20,8 +20,8 @@ use crate::{Client, ClientError};
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
-/// The coordinator assigns a partition only after its state is initialised. So the interval starts
-/// this short, and doubles up to the coordinator's.
+/// The first heartbeat interval. The coordinator assigns a partition only after its state is initialised, so the
+/// interval starts short and doubles up to the interval that the coordinator sets.
 const FIRST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The assigned partitions with the names of their topics.
@@ -43,7 +43,7 @@ impl Heartbeat {
         Self { published, task }
     }
 
-    /// Fails once the member has given up.
+    /// The current assignment, or the error with which the heartbeat task has ended.
     pub(super) fn assignment(&mut self) -> Published {
         self.published.borrow_and_update().clone()
     }
@@ -74,7 +74,7 @@ impl Drop for Heartbeat {
     }
 }
 
-/// A UUID, which Kafka 4.1 requires.
+/// Generates a member id. Kafka 4.1 requires it to be a UUID.
 pub(crate) fn new_member_id() -> Str {
     let rng = Rng::from_entropy();
     let bytes = std::array::from_fn(|_| rng.below(256) as u8);
@@ -126,7 +126,7 @@ async fn run(
     }
 }
 
-/// Adds the current ids of the topics. After a failure, the next heartbeat tries again.
+/// Adds the current ids of `topics` to `names`. After a failure, the next heartbeat tries again.
 async fn resolve(client: &Client, topics: &[String], names: &mut BTreeMap<Uuid, Arc<str>>) {
     for topic in topics {
         if client.has_topic(topic).await == Ok(true)

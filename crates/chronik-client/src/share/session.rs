@@ -1,7 +1,7 @@
-//! A share session with one leader. ShareFetch and ShareAcknowledge count on the same epoch.
+//! A share session with one leader. ShareFetch and ShareAcknowledge increment the same session epoch.
 //!
-//! A request consumes the session, and only its response returns it, so one request is in flight at
-//! most. After a failed request the session is dropped with its connection.
+//! Sending a request consumes the session, and only the response gives it back, so at most one request is in flight.
+//! After a failed request the session is dropped with its connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ const VERSION_MAX: i16 = 2;
 const CLOSE_EPOCH: i32 = -1;
 const MAX_BYTES: i32 = 32 << 20;
 const MAX_WAIT_MS: i32 = 500;
-/// Short, because the other leaders wait for their turn.
+/// The wait time for [`Acquire::AtMost`]. It is short because the leaders are then polled one at a time.
 const EXACT_MAX_WAIT_MS: i32 = 100;
 
 pub(super) struct Session {
@@ -32,14 +32,14 @@ pub(super) struct Session {
     epoch: i32,
     /// The partitions that the leader has in the session.
     partitions: BTreeSet<Key>,
-    /// What the next request acknowledges.
+    /// The acquired offsets that the next request acknowledges.
     pub(super) acquired: Acquired,
 }
 
 /// A request that has been sent.
 pub(super) struct Flight {
     pub(super) session: Session,
-    /// A response to ShareAcknowledge is converted to one without records.
+    /// The pending response. A ShareAcknowledge response is converted to a ShareFetch response without records.
     pub(super) response: BoxFuture<'static, Result<ShareFetchResponse, ClientError>>,
     /// Whether the request accepts records.
     pub(super) has_accepted: bool,
@@ -66,7 +66,7 @@ impl Session {
         self.connection.addr()
     }
 
-    /// Acknowledges, and fetches `wanted`, which includes the partitions of the acknowledgements.
+    /// Sends the pending acknowledgements and fetches `wanted`, which must include the acknowledged partitions.
     pub(super) fn fetch(
         mut self,
         identity: &Identity,
@@ -74,7 +74,8 @@ impl Session {
         acquire: Acquire,
     ) -> Flight {
         let mut batches = self.acquired.acknowledgements();
-        // Naming every partition restores one that the leader has removed after an error.
+        // Every request lists all partitions, which re-adds any that the leader has removed from the session after an
+        // error.
         let topics = by_topic(wanted.iter().map(|key| {
             let partition = fetch::FetchPartition {
                 partition_index: key.1.get(),
@@ -150,7 +151,8 @@ impl Session {
         self.into_flight(Box::pin(async move { as_fetch_response(response.await?) }))
     }
 
-    /// Acknowledges, and releases everything else that the member holds on this leader.
+    /// Closes the session: sends the pending acknowledgements, and releases all other records that the member holds on
+    /// this leader.
     pub(super) fn close(mut self, identity: &Identity) -> Flight {
         self.epoch = CLOSE_EPOCH;
         self.acknowledge(identity)

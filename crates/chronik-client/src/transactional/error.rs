@@ -9,13 +9,13 @@ use crate::ClientError;
 /// A failed call of a transactional producer.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TransactionError {
-    /// What became of the transaction.
+    /// The effect on the transaction.
     pub kind: TransactionErrorKind,
     /// The last failure.
     pub cause: ClientError,
 }
 
-/// What became of the transaction. Only after `Unknown` may a failed commit have committed.
+/// The effect of a failed call on the transaction. A failed commit may have taken effect only with `Unknown`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TransactionErrorKind {
     /// The call did not end the transaction, and may be repeated.
@@ -25,7 +25,7 @@ pub enum TransactionErrorKind {
     /// A newer producer has the transactional id, or the coordinator aborted the transaction after
     /// its timeout. The transaction will not commit, and every further call fails.
     Fenced,
-    /// EndTxn may have taken effect. The caller repeats the same call or starts a new producer.
+    /// EndTxn may have taken effect. The caller must repeat the same call or start a new producer.
     Unknown,
 }
 

@@ -1,7 +1,7 @@
 //! The requests of one transactional id to its coordinators, with retries.
 //!
-//! The version of a request selects the protocol (KIP-890), so the first protocol limits the versions of
-//! TxnOffsetCommit and EndTxn. A coordinator's connection is kept until a request on it fails.
+//! A request's version selects the transaction protocol (KIP-890), so protocol V1 limits the versions of
+//! TxnOffsetCommit and EndTxn. The connection to a coordinator is kept until a request on it fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::{Client, ClientError, Connection, GroupOffsets, ProducerIdentity};
 
 /// The last version of AddPartitionsToTxn for clients; later ones are for brokers.
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
-/// The last version of TxnOffsetCommit and of EndTxn in the first protocol.
+/// The last version of TxnOffsetCommit and of EndTxn in protocol V1.
 const FIRST_PROTOCOL_VERSION_MAX: i16 = 4;
 /// The last version of TxnOffsetCommit that identifies topics by name, and the newest of EndTxn.
 const SECOND_PROTOCOL_VERSION_MAX: i16 = 5;
@@ -29,7 +29,7 @@ pub(super) struct Session {
     id: String,
     pub(super) protocol: TransactionVersion,
     timeout: Duration,
-    /// By group; `None` is the transaction coordinator.
+    /// The connections to coordinators, by group id. The key `None` stands for the transaction coordinator.
     coordinators: BTreeMap<Option<String>, Connection>,
     /// Whether a request may have taken effect without a successful response, or may still do so. It is
     /// true while a request is in flight, so that it also holds if the caller drops the future.
@@ -53,7 +53,8 @@ impl Session {
         }
     }
 
-    /// Gets the next epoch. With `current`, fails if another producer has taken the transactional id.
+    /// Gets the next producer epoch. If `current` is given, this fails if another producer has taken over the
+    /// transactional id.
     pub(super) async fn init_producer_id(
         &mut self,
         current: Option<ProducerIdentity>,
@@ -163,7 +164,7 @@ impl Session {
         committed.await.map(drop)
     }
 
-    /// Ends the transaction. In the second protocol, returns the id and epoch of the next one.
+    /// Ends the transaction. In protocol V2, returns the producer id and epoch for the next transaction.
     pub(super) async fn end(
         &mut self,
         producer: ProducerIdentity,
@@ -190,8 +191,8 @@ impl Session {
         }
     }
 
-    /// Sends a request to the coordinator of `group`, or else to the transaction coordinator, until it
-    /// succeeds, fails for good, or the client's patience ends.
+    /// Sends a request to the coordinator of `group`, or else to the transaction coordinator. Retries until the request
+    /// succeeds, fails with a fatal error, or the client's retry timeout expires.
     async fn call<R: Request + 'static>(
         &mut self,
         group: Option<&str>,
@@ -258,14 +259,16 @@ fn identity(id: i64, epoch: i16) -> ProducerIdentity {
     }
 }
 
-/// The code that explains a failure: OPERATION_NOT_ATTEMPTED only says that another partition failed.
+/// The error code that explains a failure. OPERATION_NOT_ATTEMPTED ranks last, because it only means that another
+/// partition failed.
 fn first_error(codes: impl Iterator<Item = i16>) -> i16 {
     let failed = codes.filter(|code| *code != ErrorCode::None.code());
     let cause = failed.min_by_key(|code| *code == ErrorCode::OperationNotAttempted.code());
     cause.unwrap_or(ErrorCode::None.code())
 }
 
-/// A coordinator that loses its shard after it appended a record responds with one of these codes.
+/// Whether a failed request may have taken effect. A coordinator that loses its shard after it has appended a record
+/// responds with NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE.
 fn may_have_taken_effect(error: &ClientError) -> bool {
     error.outcome_unknown()
         || matches!(

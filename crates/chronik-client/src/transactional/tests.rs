@@ -1,4 +1,4 @@
-//! A transactional producer against the fake node.
+//! Tests of the transactional producer against the fake node.
 
 use chronik_protocol::{ApiKey, BatchHeader};
 use chronik_types::Offset;
@@ -67,7 +67,7 @@ async fn the_protocol_decides_the_requests_their_versions_and_the_epochs() {
             .await
             .unwrap();
         producer.commit().await.unwrap();
-        // Nothing is open, so nothing is sent.
+        // No transaction is open, so this commit sends no request.
         producer.commit().await.unwrap();
         write(&mut producer).await.unwrap();
         producer.abort().await.unwrap();
@@ -150,6 +150,6 @@ async fn the_first_protocol_fences_its_own_end_txn_that_got_no_response() {
     fake.fail(ApiKey::EndTxn, [Fault::Lost]);
     producer.commit().await.unwrap();
     write(&mut producer).await.unwrap();
-    // The fake's InitProducerId returns a new id where a coordinator bumps the epoch.
+    // The fake's InitProducerId returns a new producer id, whereas a real coordinator bumps the epoch.
     assert_eq!(stamps(&fake), [(1, 0, 0), (2, 0, 0)]);
 }

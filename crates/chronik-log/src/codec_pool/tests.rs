@@ -1,4 +1,4 @@
-//! Which lane a job runs in, and what waits for it.
+//! Tests of which lane a job runs in, and of which jobs it delays.
 
 use std::sync::mpsc;
 use std::time::Duration;

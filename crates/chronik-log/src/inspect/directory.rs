@@ -1,5 +1,5 @@
-//! The checks that need more than one file: the journal against its mark, and the segments against the journal and
-//! each other.
+//! The checks that span several files: the journal against its sync mark, and the segments against the journal and each
+//! other.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,13 +15,14 @@ use crate::journal::mark::JournalMark;
 use crate::journal::scan::Scanned;
 use crate::log::{Failed, Found, GAPS_FILE, SegmentBounds, dir_name_of, read_gaps};
 
-/// What is known of the partition directories below the inspected path.
+/// The information collected about the partition directories below the inspected path.
 #[derive(Default)]
 pub(super) struct Directories {
-    /// What the journal says of each.
+    /// The journal's state for each partition directory.
     journaled: BTreeMap<PathBuf, Found>,
     is_after_crash: bool,
-    /// The segments that were read: base offset, bytes, and the offset after the last batch of an intact one.
+    /// The segments read in each directory: the base offset, the size and, if the segment is intact, the offset after
+    /// its last batch.
     segments: BTreeMap<PathBuf, Vec<(Offset, u64, Option<Offset>)>>,
     found: Inspection,
 }
@@ -43,7 +44,7 @@ impl Directories {
         let scanned = match files.and_then(|files| Scanned::read(files, mark, &AtomicU64::new(0))) {
             Ok(scanned) => scanned,
             Err(error @ OpenError::File(_)) if journal.starts_with(path) => return Err(error),
-            // The check of the file itself reports it.
+            // The check of the individual journal file reports this error.
             Err(_) => return Ok(this),
         };
         if let Some(reason) = scanned.lost_end {
@@ -70,7 +71,8 @@ impl Directories {
         Ok(this)
     }
 
-    /// Whether a crash explains bad bytes in a segment's file, or anywhere in its indexes: the next start writes them again.
+    /// Whether a crash explains corrupt bytes at this position of a segment, or anywhere in its indexes. If so, the
+    /// next start rewrites them.
     pub(super) fn is_unsynced(&self, dir: &Path, base: Offset, position: u64) -> bool {
         let found = self.journaled.get(dir).filter(|_| self.is_after_crash);
         let point = found.map(|found| found.state.recovery_point);
@@ -90,7 +92,7 @@ impl Directories {
             .push((base, bytes, end));
     }
 
-    /// What is missing, once all files were read.
+    /// Reports missing data, after all files have been read.
     pub(super) fn finish(mut self, disk: &dyn Disk) -> Inspection {
         for (dir, segments) in std::mem::take(&mut self.segments) {
             self.check_segments(disk, &dir, &segments);
@@ -120,7 +122,7 @@ impl Directories {
     ) {
         let files = disk.list(dir).unwrap_or_default();
         let has = |suffix| files.iter().any(|file| file.name.ends_with(suffix));
-        // A deletion, or a compaction that the next start completes.
+        // The directory is being deleted, or has an interrupted compaction that the next start completes.
         if has(".swap") || dir.to_string_lossy().ends_with("-delete") {
             return;
         }

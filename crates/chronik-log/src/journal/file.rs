@@ -1,14 +1,14 @@
-//! Journal files. Each is written with zeros once and then used again and again under new
-//! sequences; its name is only a slot. Only recovery reads them, so they are kept out of the page cache.
+//! Journal files. Each is filled with zeros once and then reused under new sequence numbers; its name is only a slot
+//! number. Only recovery reads the files, so they are kept out of the page cache.
 //!
 //! ```text
 //!  0 magic "CHRJ" | 4 format version u32 = 1 | 8 file sequence u64 | 16 first live sequence u64
 //! 24 first frame sequence u64 | 32 crc32c u32 of bytes 0..32 | zeros up to 4096 | frames
 //! ```
 //!
-//! The header is the marker that supersedes: files with a sequence below the greatest header's
-//! "first live sequence" are dead. The frames of a file begin with the state of every partition,
-//! so the files before it are needed only for operations that are not covered yet.
+//! The header determines which files are obsolete: those whose sequence is below the "first live sequence" of the
+//! newest header. Every file begins with the state of every partition, so earlier files are needed only for operations
+//! that no checkpoint has covered yet.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ use crate::error::{FileError, OpenError};
 
 /// Where the first frame of a file begins.
 pub(crate) const FRAMES_AT: u64 = FRAME_ALIGN;
-/// The format written and the newest one read.
+/// The format version that is written, which is also the newest that can be read.
 const VERSION: u32 = 1;
 const MAGIC: u32 = 0x4348_524a;
 const HEADER_BYTES: usize = 36;
@@ -33,9 +33,9 @@ const SUFFIX: &str = ".journal";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FileHeader {
     pub(crate) sequence: u64,
-    /// Files below are superseded.
+    /// Files with a lower sequence than this are superseded.
     pub(crate) first_live: u64,
-    /// The sequence of the first frame in it.
+    /// The sequence of the file's first frame.
     pub(crate) first_frame: u64,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct JournalFile {
 }
 
 impl FileHeader {
-    /// The first block of the file.
+    /// Encodes the header as the first block of the file.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(FRAMES_AT as usize);
         out.put_u32(MAGIC);
@@ -63,8 +63,8 @@ impl FileHeader {
         out.freeze()
     }
 
-    /// Reads a header; `Ok(None)` for a file that was prepared but never used, or whose header
-    /// is torn or corrupt; `scan/end.rs` tells these apart.
+    /// Parses a header. Returns `Ok(None)` if the file was prepared but never used, or if its header is torn or
+    /// corrupt; `scan/end.rs` distinguishes these cases.
     pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Option<Self>, OpenError> {
         let Some(mut input) = bytes.get(..HEADER_BYTES) else {
             return Ok(None);
@@ -93,8 +93,7 @@ impl FileHeader {
 }
 
 impl JournalFile {
-    /// Makes a file of `bytes` zeros under a new slot. It is durable once [`File::sync`] of it and
-    /// a sync of its directory are done.
+    /// Creates a file of `bytes` zeros in a new slot. It is durable after [`File::sync`] and a sync of its directory.
     pub(crate) fn prepare(
         disk: &dyn Disk,
         dir: &Path,
@@ -106,7 +105,7 @@ impl JournalFile {
         Ok(made)
     }
 
-    /// The first half of [`Self::prepare`]: the file has its blocks, and none is written yet.
+    /// The first half of [`Self::prepare`]: allocates the file's blocks without writing them.
     pub(crate) fn allocate(
         disk: &dyn Disk,
         dir: &Path,
@@ -130,13 +129,13 @@ impl JournalFile {
         Ok(made)
     }
 
-    /// The second half: writes zeros to a range. After an error the file is gone.
+    /// The second half of [`Self::prepare`]: writes zeros to a range. On an error the file is deleted.
     pub(crate) fn fill(&self, disk: &dyn Disk, range: Range<u64>) -> Result<(), FileError> {
         write_zeros(&*self.file, range).map_err(|error| self.give_up(disk, error))
     }
 
     fn give_up(&self, disk: &dyn Disk, error: std::io::Error) -> FileError {
-        // Without its header it counts for nothing; if it cannot go now, the next start sees it.
+        // A file without a header is harmless. If it cannot be deleted now, the next start finds it.
         let _ = disk.remove_file(&self.path);
         FileError::new("write", &self.path, error)
     }
@@ -166,20 +165,20 @@ impl JournalFile {
         Ok(files)
     }
 
-    /// Overwrites the whole file with zeros, so that it can take a sequence that an interrupted
-    /// recovery or file switch may have used in it before. Durable once the file is synced.
+    /// Overwrites the whole file with zeros, so that it can safely get a sequence under which an interrupted recovery
+    /// or file switch may already have written frames to it. This is durable once the file is synced.
     pub(crate) fn clear(&self) -> Result<(), FileError> {
         write_zeros(&*self.file, 0..self.bytes).map_err(|e| FileError::new("write", &self.path, e))
     }
 
-    /// Writes the last block of an unused file again, so that the next sync makes its size durable. A sync that has failed
-    /// is not repeated by a later one, and the file may be left from such a sync.
+    /// Rewrites the last block of an unused file, so that the next sync makes its size durable. The file may be left
+    /// over from a failed sync, and a later sync does not retry the writes of a failed one.
     pub(crate) fn rewrite_end(&self) -> Result<(), FileError> {
         write_zeros(&*self.file, self.bytes - FRAME_ALIGN..self.bytes)
             .map_err(|e| FileError::new("write", &self.path, e))
     }
 
-    /// Cuts an unused file to at most `bytes`.
+    /// Truncates an unused file to at most `bytes`.
     pub(crate) fn shrink(&mut self, bytes: u64) -> Result<(), FileError> {
         if self.bytes > bytes {
             let cut = self.file.set_len(bytes);
@@ -189,7 +188,7 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Makes the file an unused one, durably: every operation in it is covered.
+    /// Durably marks the file as unused. A checkpoint must have covered every operation in it.
     pub(crate) async fn erase_header(&self) -> Result<(), FileError> {
         let zeros = Bytes::from_static(&[0; FRAMES_AT as usize]);
         self.file

@@ -1,8 +1,8 @@
-//! The set of journal files: those with operations that are still needed, and the free ones.
+//! The set of journal files: the live files, whose operations are still needed, and the free files.
 //!
-//! Keeps the journal working on a disk without a free byte. There are at least three files: the one
-//! being written, one to switch to, and a spare that recovery can write its result to. The last two
-//! are small until the journal is in use. The writer takes the spare only as a last resort.
+//! The journal keeps working on a completely full disk. For that there are at least three files: the one being written,
+//! one to switch to, and a spare that recovery can write its result to. The last two stay small until the journal is in
+//! use. The writer takes the spare only as a last resort.
 //!
 //! Files beyond `journal_files_max` absorb bursts. No space is reserved for them, and they are removed while the
 //! volume is nearly full.
@@ -22,10 +22,11 @@ use crate::config::LogManagerOptions;
 use crate::error::FileError;
 
 const FILES_MIN: usize = 3;
-/// A new file is zeroed and synced in steps: commits would wait behind one sync of all of it.
+/// A new file is zeroed and synced in steps of this size, because commits would be delayed by a single sync of the
+/// whole file.
 const FILL_STEP_BYTES: u64 = 2 << 20;
 
-/// The journal's files. The lock is a leaf.
+/// The journal's files. No other lock is taken while this struct's lock is held.
 #[derive(Debug)]
 pub(crate) struct Files {
     disk: Arc<dyn Disk>,
@@ -37,22 +38,22 @@ pub(crate) struct Files {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// By sequence, oldest first; the last is the one being written.
+    /// The live files with their sequences, oldest first. The last one is being written.
     live: VecDeque<(u64, JournalFile)>,
-    /// Smallest first.
+    /// The free files, smallest first.
     free: Vec<JournalFile>,
-    /// A file for bursts that is being prepared, with the bytes that are filled.
+    /// A burst file that is being prepared, with the number of bytes zeroed so far.
     growing: Option<(JournalFile, u64)>,
-    /// The volume had no space for such files at the last check.
+    /// Whether the volume lacked space for burst files at the last check.
     is_volume_filling: bool,
     last_slot: u32,
-    /// What was left of the file being written, at the last write.
+    /// The space that remained in the current file after the last write.
     unwritten_bytes: u64,
-    /// More than a start's own records were written, so full-size files are worth preparing.
+    /// Whether more than the startup records were written, so that full-size files are worth preparing.
     in_use: bool,
-    /// The writer cannot continue without a new file or a checkpoint.
+    /// Whether the writer cannot continue without a new file or a checkpoint.
     is_writer_blocked: bool,
-    /// Bytes of the state records of all partitions, with which every file begins.
+    /// The size of the catalog: the state records of all partitions, with which every file begins.
     catalog_bytes: usize,
 }
 
@@ -75,15 +76,15 @@ impl Files {
         }
     }
 
-    /// Whether `bytes` can be taken in `dir` and still leave `left` bytes free. A filesystem that does not
-    /// report its size is tried.
+    /// Whether `bytes` can be allocated in `dir` while leaving `left` bytes free. A filesystem that does not report its
+    /// size is assumed to have space.
     pub(crate) fn has_space_for(&self, dir: &Path, bytes: u64, left: u64) -> bool {
         let needed = bytes.saturating_add(left);
         let space = self.disk.space(dir);
         !space.is_ok_and(|space| space.total > 0 && space.available < needed)
     }
 
-    /// Takes over the files that recovery leaves.
+    /// Registers the files that are left after recovery.
     pub(crate) fn start(&self, current: (u64, JournalFile), free: Vec<JournalFile>) {
         for file in free.iter().chain([&current.1]) {
             file.file.drop_cached();
@@ -96,7 +97,7 @@ impl Files {
         inner.free.sort_by_key(|file| file.bytes);
     }
 
-    /// Returns true if the small files must grow.
+    /// Updates the catalog's size. Returns true if the small files must grow.
     pub(crate) fn set_catalog_bytes(&self, bytes: usize) -> bool {
         let before = std::mem::replace(&mut self.inner.lock().catalog_bytes, bytes);
         spare_bytes(&self.options, bytes) > spare_bytes(&self.options, before)
@@ -108,9 +109,10 @@ impl Files {
         inner.is_writer_blocked || (inner.next().is_none() && inner.live.len() > 1)
     }
 
-    /// Called by the writer after a write: true once, when a further file is to be prepared.
+    /// Records the writer's position after a write. Returns true once: when the journal first counts as in use, and
+    /// needs a further file.
     pub(crate) fn note_use(&self, at: u64, file_bytes: u64) -> bool {
-        /// A start's own records fit below.
+        /// The records written at startup fit within this size.
         const AT_REST_BYTES: u64 = 256 << 10;
         let is_used = at > AT_REST_BYTES || at * 2 > file_bytes;
         let mut inner = self.inner.lock();
@@ -165,15 +167,15 @@ impl Files {
         self.freed.notified().await;
     }
 
-    /// Takes the largest free file if its size `fits`, but not the spare.
+    /// Takes the largest free file if `fits` accepts its size. Never takes the spare.
     pub(crate) fn take_next(&self, fits: impl Fn(u64) -> bool) -> Option<JournalFile> {
         let mut inner = self.inner.lock();
         let is_fit = inner.next().is_some_and(|file| fits(file.bytes));
         inner.free.pop_if(|_| is_fit)
     }
 
-    /// The last resort: takes the spare if its size `fits`, and otherwise prepares a small file.
-    /// `None` if the disk is full.
+    /// The last resort: takes the spare if `fits` accepts its size, and otherwise prepares a small file. Returns `None`
+    /// if the disk is full.
     pub(crate) async fn take_any(
         &self,
         catalog_bytes: usize,
@@ -214,13 +216,13 @@ impl Files {
         self.inner.lock().live.back().map_or(0, |current| current.0)
     }
 
-    /// Frees the files with sequences below `needed_from`, never the one being written, and erases
-    /// their headers: recovery reads no file without one. Returns how many.
+    /// Frees the files with sequences below `needed_from`, except the one being written, and returns their number.
+    /// Their headers are erased, so that recovery ignores them.
     pub(crate) async fn recycle(&self, needed_from: u64) -> Result<usize, FileError> {
         let mut count = 0;
         while let Some(file) = self.oldest_covered(needed_from) {
             count += 1;
-            // Only then may the writer have it: its own header must not meet this write.
+            // The file is freed only after the erase, which could otherwise race with the writer's new header.
             file.erase_header().await?;
             let mut inner = self.inner.lock();
             inner.live.pop_front();
@@ -237,8 +239,8 @@ impl Files {
         is_covered.then(|| inner.live[0].1.clone())
     }
 
-    /// Prepares the files that are missing, as far as the disk has space for them. After each step it waits for as
-    /// long as `pause` says.
+    /// Prepares the missing files, as far as the disk has space for them. After each step it sleeps for the duration
+    /// that `pause` returns.
     pub(crate) async fn prepare_ahead(
         &self,
         mut pause: impl FnMut() -> Duration,
@@ -263,7 +265,7 @@ impl Files {
         }
     }
 
-    /// Whether files for bursts take space that a volume with `available` free bytes needs.
+    /// Whether the burst files must be removed, because the volume has only `available` bytes free.
     pub(crate) fn must_shrink(&self, available: u64) -> bool {
         available < self.burst_floor() && self.has_burst_files()
     }
@@ -273,7 +275,7 @@ impl Files {
         inner.growing.is_some() || inner.full_size_count(&self.options) > files_max(&self.options)
     }
 
-    /// The free bytes below which the volume has no space for bursts.
+    /// The amount of free space below which the volume cannot afford burst files.
     fn burst_floor(&self) -> u64 {
         let burst_bytes = self.options.burst_bytes.unwrap_or(0);
         self.options
@@ -281,12 +283,13 @@ impl Files {
             .saturating_add(burst_bytes)
     }
 
-    /// Prepares one step of a file for bursts. False if none is missing, or the volume lacks the space.
+    /// Performs one step of preparing a burst file. Returns false if no such file is missing, or the volume lacks the
+    /// space.
     pub(crate) async fn grow(&self) -> Result<bool, FileError> {
         let growing = self.inner.lock().growing.clone();
         let Some((file, filled)) = growing else {
             let (bytes, missing) = self.inner.lock().missing_for_bursts(&self.options);
-            // With a margin, so that the files do not come and go.
+            // Twice the space is required, so that files are not repeatedly created and removed.
             let needed = (missing as u64 * bytes).saturating_mul(2);
             if missing == 0 || !self.has_space_for(&self.dir, needed, self.burst_floor()) {
                 return Ok(false);
@@ -302,7 +305,7 @@ impl Files {
             result = self.sync_names().await;
         }
         let mut inner = self.inner.lock();
-        // It has been removed meanwhile if the volume is filling.
+        // If the volume is filling up, the file may have been removed meanwhile.
         let is_wanted = inner.growing.take().is_some();
         result?;
         match (is_wanted, is_complete) {
@@ -357,19 +360,19 @@ impl Files {
         synced.map_err(|e| FileError::new("sync", &self.dir, e))
     }
 
-    /// Removes the free files that better ones have replaced.
+    /// Removes the free files that are no longer needed, such as those replaced by files of the right size.
     fn remove_surplus(&self) -> Result<(), FileError> {
         loop {
             let Some(file) = self.inner.lock().take_surplus(&self.options) else {
                 return Ok(());
             };
-            // A growing file removes itself when a write to it fails.
+            // The file may be gone already, because a burst file is deleted when a write that prepares it fails.
             remove_obsolete(&*self.disk, &file.path)
                 .map_err(|e| FileError::new("remove", &file.path, e))?;
         }
     }
 
-    /// Live files, free files, and the bytes of all of them.
+    /// The number of live files, the number of free files, and the total size of all files.
     pub(crate) fn usage(&self) -> (usize, usize, u64) {
         let inner = self.inner.lock();
         let growing = inner.growing.iter().map(|(file, _)| file);
@@ -405,7 +408,7 @@ impl Inner {
         self.free.insert(at, file);
     }
 
-    /// The file that the writer switches to: the largest, as long as another one remains.
+    /// The file that the writer switches to: the largest free file, provided that another one remains as the spare.
     fn next(&self) -> Option<&JournalFile> {
         self.free.last().filter(|_| self.free.len() > 1)
     }
@@ -426,7 +429,7 @@ impl Inner {
         self.all().filter(|file| file.bytes >= least).count()
     }
 
-    /// The spare is not counted, whatever its size.
+    /// Counts the full-size files. The spare is not counted, whatever its size.
     fn full_size_count(&self, options: &LogManagerOptions) -> usize {
         let full_size = self.full_size(options);
         let spare = self.spare(options).map(|at| self.free[at].slot);
@@ -439,14 +442,14 @@ impl Inner {
             return Some(Missing::Small(spare_bytes(options, self.catalog_bytes)));
         }
         let full_size = self.full_size(options);
-        // A node at rest needs none, and its start should not wait for one being filled.
+        // An idle node needs no full-size file, and its startup should not wait for one to be zeroed.
         let is_missing = self.in_use
             && self.next().is_none_or(|next| next.bytes < full_size)
             && self.full_size_count(options) < files_max(options);
         is_missing.then_some(Missing::FullSize(full_size))
     }
 
-    /// The most full-size files, with those for bursts.
+    /// The maximum number of full-size files, including burst files.
     fn files_allowed(&self, options: &LogManagerOptions) -> usize {
         let bytes = options.burst_bytes.filter(|_| !self.is_volume_filling);
         let for_bursts = bytes.unwrap_or(0) / self.full_size(options);
@@ -472,7 +475,7 @@ impl Inner {
             self.full_size(options),
         );
         let (spare, large_enough) = (self.spare(options)?, self.large_enough_count(options));
-        // Until a checkpoint has freed the live files, the writer needs two to go on in.
+        // Until a checkpoint has freed the older live files, the writer needs two free files to continue in.
         let has_too_many = self.full_size_count(options) > self.files_allowed(options)
             && (self.live.len() == 1 || self.free.len() > FILES_MIN);
         let is_surplus = |bytes: u64| match bytes {

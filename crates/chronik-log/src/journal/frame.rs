@@ -1,25 +1,24 @@
-//! A frame: the unit the journal is written, checked and recovered in.
+//! A frame: the unit in which the journal is written, checked and recovered.
 //!
 //! ```text
 //!  0 magic "CHJF" | 4 payload length u32 | 8 file sequence u64 | 16 frame sequence u64
 //! 24 durable up to u64 | 32 crc32c u32 of bytes 0..32 and the payload | 36 zero u32 | 40 payload
 //! ```
 //!
-//! Frames begin at multiples of [`FRAME_ALIGN`], padded with zeros, so that no durable byte is
-//! ever written again. "Durable up to" is a frame sequence, exclusive: every frame below it was
-//! synced before this one was written.
+//! Frames begin at multiples of [`FRAME_ALIGN`] and are padded with zeros, so that no durable block is ever rewritten.
+//! "Durable up to" is an exclusive frame sequence: every frame below it was synced before this frame was written.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// Where frames may begin.
+/// The alignment of frames in a file.
 pub(crate) const FRAME_ALIGN: u64 = 4096;
-/// Bytes in front of a frame's payload.
+/// The size of a frame's header.
 pub(crate) const FRAME_HEADER_BYTES: usize = 40;
 const MAGIC: u32 = 0x4348_4a46;
 const CRC_AT: usize = 32;
 
-/// A frame's fixed part.
+/// A frame's header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FrameHeader {
     pub(crate) payload_bytes: usize,
@@ -30,7 +29,7 @@ pub(crate) struct FrameHeader {
 }
 
 impl FrameHeader {
-    /// Reads the fixed part; `None` without the magic. Nothing else is checked.
+    /// Parses a header. Returns `None` if the magic number is missing, and checks nothing else.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut input = bytes.get(..FRAME_HEADER_BYTES)?;
         if input.get_u32() != MAGIC {
@@ -45,7 +44,7 @@ impl FrameHeader {
         })
     }
 
-    /// Whether the checksum fits.
+    /// Whether the checksum matches the header and the payload.
     pub(crate) fn fits(&self, head: &[u8], payload: &[u8]) -> bool {
         payload.len() == self.payload_bytes
             && head.len() >= FRAME_HEADER_BYTES
@@ -53,12 +52,12 @@ impl FrameHeader {
     }
 }
 
-/// Bytes a frame with this payload takes in its file.
+/// The size in the file of a frame with this payload size, including header and padding.
 pub(crate) fn frame_bytes(payload_bytes: usize) -> u64 {
     ((FRAME_HEADER_BYTES + payload_bytes) as u64).next_multiple_of(FRAME_ALIGN)
 }
 
-/// Appends a frame to `out`: header, payload, padding. Returns its bytes.
+/// Appends a frame's header, payload and padding to `out`, and returns their total size.
 pub(crate) fn encode(
     file_sequence: u64,
     frame_sequence: u64,

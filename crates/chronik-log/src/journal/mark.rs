@@ -1,4 +1,5 @@
-//! How far the journal is known to be synced, in the file `journal-synced` of the data directory.
+//! The sync mark, which records how far the journal is known to be synced. It is stored in the file `journal-synced` of
+//! the data directory.
 //!
 //! ```text
 //! slot, size of the file, file sequence, first live sequence, first frame, next frame
@@ -21,12 +22,13 @@ pub(crate) struct JournalMark {
     pub(crate) slot: u64,
     pub(crate) file_bytes: u64,
     pub(crate) header: FileHeader,
-    /// The sequence after that of a frame with records. The loss of an empty frame is harmless.
+    /// The sequence that follows a synced frame with records. Empty frames do not count, because their loss is
+    /// harmless.
     pub(crate) next_frame: u64,
 }
 
 impl JournalMark {
-    /// At the start of a file.
+    /// A mark at the start of a file.
     pub(crate) fn new(file: &JournalFile, header: FileHeader) -> Self {
         Self {
             slot: file.slot.into(),
@@ -36,7 +38,7 @@ impl JournalMark {
         }
     }
 
-    /// The mark of the data directory `root`.
+    /// Reads the mark of the data directory `root`.
     pub(crate) fn read(disk: &dyn Disk, root: &Path) -> Option<Self> {
         let [
             slot,

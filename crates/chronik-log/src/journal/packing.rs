@@ -1,4 +1,4 @@
-//! Packs records into the frames of one commit, and tells beforehand whether they fit a file.
+//! Packs records into the frames of one group commit, and computes in advance whether they fit into a file.
 
 use bytes::Bytes;
 
@@ -6,12 +6,12 @@ use super::file::JournalFile;
 use super::frame::{self, frame_bytes};
 use super::record::{LogId, Record};
 
-/// Where the writer stands in the journal.
+/// The writer's position in the journal.
 #[derive(Debug)]
 pub(crate) struct Position {
     pub(crate) file: JournalFile,
     pub(crate) file_sequence: u64,
-    /// Where the next frame goes.
+    /// The file position of the next frame.
     pub(crate) at: u64,
     /// The next frame's sequence.
     pub(crate) frame_sequence: u64,
@@ -56,7 +56,7 @@ impl Frames {
             self.close_frame(false);
         }
         record.encode(id, operation, &mut self.payload);
-        // The bound, not the bytes: it must agree with what `Fit` counted.
+        // Adds the upper bound instead of the actual size, because the result must agree with what `Fit` counted.
         self.payload_bytes += bytes;
         self.records += 1;
     }
@@ -65,7 +65,7 @@ impl Frames {
         self.out.insert(0, block);
     }
 
-    /// Ends the frame under way; without records only if an empty one is wanted.
+    /// Closes the current frame. A frame without records is written only if `even_empty` is set.
     pub(crate) fn close_frame(&mut self, even_empty: bool) {
         if self.payload.is_empty() && !even_empty {
             return;
@@ -83,7 +83,7 @@ impl Frames {
     }
 }
 
-/// Whether records still fit below a limit, packed as [`Frames`] packs them.
+/// Computes whether records still fit below a limit, by packing them in the same way as [`Frames`].
 pub(crate) struct Fit {
     at: u64,
     limit: u64,

@@ -1,8 +1,8 @@
 //! The queue of operations for the next group commit.
 //!
 //! A partition's entries are pushed under its lock, so they are in the order of their operation numbers. Lock order:
-//! partition, then queue. A push never fails for lack of space: callers wait for [`Queue::has_room`] before they accept
-//! bytes from a client.
+//! partition, then queue. A push never fails for lack of space, because callers wait for [`Queue::has_room`] before
+//! they accept bytes from a client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,28 +12,28 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use super::record::Record;
 
-/// One operation of a log of type `L` on its way into the journal.
+/// A queued operation of a log of type `L`.
 #[derive(Debug)]
 pub(crate) struct Entry<L> {
     pub(crate) log: Arc<L>,
-    /// 0 for records without a number.
+    /// The operation number, or 0 for an unnumbered record.
     pub(crate) operation: u64,
     pub(crate) record: Record,
     /// Notified once the record is durable and applied.
     pub(crate) done: Option<oneshot::Sender<()>>,
-    /// Counts every entry ever queued; set by [`Queue::push`].
+    /// The number of entries that were queued before this one; set by [`Queue::push`].
     pub(crate) index: u64,
 }
 
 /// The writer's next job.
 pub(crate) enum Next<L> {
-    /// The entries; none after [`Queue::wake_writer`].
+    /// The entries of the next group commit, which may be empty after [`Queue::wake_writer`].
     Window(Vec<Entry<L>>),
-    /// A checkpoint requests the next file. Dropping a sender refuses its request.
+    /// A checkpoint requests a switch to the next file. Dropping a sender rejects its request.
     Switch(Vec<oneshot::Sender<()>>),
-    /// The timeout has passed.
+    /// The idle timeout has passed.
     Idle,
-    /// Closed and empty.
+    /// The queue is closed and empty.
     Closed,
 }
 
@@ -45,10 +45,10 @@ struct Inner<L> {
     bytes: u64,
     /// Whether the writer is waiting for a free file.
     has_backpressure: bool,
-    /// The writer has work that is not in the queue.
+    /// Whether the writer has work that is not in the queue.
     is_woken: bool,
     closed: bool,
-    /// The writer is woken at this many entries, or once so many bytes are pending.
+    /// The number of entries and the number of pending bytes; the writer is woken when either is reached.
     wanted: (usize, u64),
 }
 
@@ -138,7 +138,7 @@ impl<L> Queue<L> {
         }
     }
 
-    /// Waits for `count` more entries, or until `bytes` are pending, but no longer than `patience`.
+    /// Waits for `count` more entries, or until `bytes` are pending, but no longer than `timeout`.
     pub(crate) async fn gather(&self, (count, bytes): (usize, u64), patience: Duration) {
         let has_all = || {
             let mut inner = self.lock();
@@ -154,7 +154,7 @@ impl<L> Queue<L> {
         self.lock().wanted = ANY;
     }
 
-    /// The entries that the writer has not taken yet.
+    /// The number of entries that the writer has not taken yet.
     pub(crate) fn len(&self) -> usize {
         self.lock().entries.len()
     }
@@ -176,7 +176,7 @@ impl<L> Queue<L> {
         drop(entries);
     }
 
-    /// Requests a switch to the next file. The receiver gets an error if there is none.
+    /// Requests a switch to the next file. The receiver gets an error if there is no next file.
     pub(crate) fn ask_for_next_file(&self) -> oneshot::Receiver<()> {
         let (sender, done) = oneshot::channel();
         {
@@ -189,7 +189,8 @@ impl<L> Queue<L> {
         done
     }
 
-    /// Fails the requests for a switch. A writer that waits for a file must not block the checkpoint that frees one.
+    /// Fails the pending requests for a file switch, because a writer that waits for a file must not block the
+    /// checkpoint that would free one.
     pub(crate) fn refuse_next_file(&self) {
         self.lock().next_file.clear();
     }
@@ -218,7 +219,7 @@ impl<L> Queue<L> {
         self.space_freed.notify_waiters();
     }
 
-    /// Called by the writer when it waits for a file, and when it goes on.
+    /// Called by the writer when it starts to wait for a file, and when it resumes.
     pub(crate) fn set_backpressure(&self, has_backpressure: bool) {
         self.lock().has_backpressure = has_backpressure;
         if !has_backpressure {
@@ -250,7 +251,7 @@ impl<L> Queue<L> {
     /// Waits until everything queued before the call is durable.
     pub(crate) async fn flush(&self) {
         let queued = self.lock().queued;
-        // The sender lives in `self`, so the wait ends only by reaching the count.
+        // `self` owns the sender, so the wait cannot fail and ends only when the count is reached.
         let _ = self
             .durable
             .subscribe()

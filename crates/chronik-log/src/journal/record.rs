@@ -5,37 +5,37 @@
 //! 28 zero u32 | 32 operation number u64 | 40 body
 //! ```
 //!
-//! Numbered operations (append, truncate, reset, log start, epoch) count up from 1 per partition
-//! without a gap. `create`, `state` and `delete` carry 0. A `state` says that every operation up
-//! to its `covered` number is durable in the partition's own files.
+//! Numbered operations (append, truncate, reset, log start, epoch) count up from 1 per partition without a gap.
+//! `create`, `state` and `delete` have the number 0. A `state` record declares that every operation up to its `covered`
+//! number is durable in the partition's own files.
 
 use crate::batch::Batches;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chronik_types::{Durability, LeaderEpoch, Offset, PartitionId, TopicId, TopicName, Uuid};
 
-/// Bytes in front of a record's body.
+/// The size of a record's header.
 pub(crate) const RECORD_HEADER_BYTES: usize = 40;
 
-/// Which partition a record is of.
+/// Identifies the partition that a record belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct LogId {
     pub(crate) topic_id: TopicId,
     pub(crate) partition: PartitionId,
 }
 
-/// Up to where a partition's files are known to be durable.
+/// The point up to which a partition's files are known to be durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct RecoveryPoint {
-    /// Exclusive.
+    /// The first offset that is not known to be durable.
     pub(crate) offset: Offset,
-    /// The base of the segment it lies in; `None` while there is no segment.
+    /// The base offset of the segment that contains the point, or `None` while there is no segment.
     pub(crate) segment: Option<Offset>,
     /// Byte position in that segment.
     pub(crate) position: u64,
 }
 
 impl RecoveryPoint {
-    /// That of a new log.
+    /// The recovery point of a new log.
     pub(crate) const NONE: Self = Self {
         offset: Offset::ZERO,
         segment: None,
@@ -43,17 +43,17 @@ impl RecoveryPoint {
     };
 }
 
-/// Everything recovery must know of a partition besides its own files and later operations.
+/// The state that recovery needs for a partition, besides the partition's own files and its later operations.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct State {
     pub(crate) name: TopicName,
     pub(crate) class: Durability,
-    /// Recovery found it damaged.
+    /// Whether a recovery has found the log corrupt.
     pub(crate) offline: bool,
-    /// Operations up to this number need no redo.
+    /// Operations up to this number need not be replayed.
     pub(crate) covered: u64,
-    /// The greatest operation number that stands in the journal before this: proof, after a
-    /// hole, that nothing of this partition was in it.
+    /// The greatest operation number that was journaled before this record. If the record follows a hole, this number
+    /// can prove that the hole contained no operation of this partition.
     pub(crate) journaled: u64,
     pub(crate) recovery_point: RecoveryPoint,
     pub(crate) log_start: Offset,
@@ -62,28 +62,28 @@ pub(crate) struct State {
 /// An operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Record {
-    /// The partition exists; nothing of it is on disk yet.
+    /// The partition was created. It has no files yet.
     Create { name: TopicName, class: Durability },
     /// A checkpoint.
     State(State),
-    /// Whole batches from `base_offset` on, verbatim.
+    /// Complete, unchanged batches that start at `base_offset`.
     Append {
         base_offset: Offset,
         batches: Batches,
     },
-    /// Records from `to` on are gone.
+    /// Removes the records at and after `to`.
     Truncate { to: Offset },
-    /// All records are gone; the log goes on at `start`.
+    /// Removes all records, and restarts the log at `start`.
     Reset { start: Offset },
-    /// Records below are gone.
+    /// Raises the log start offset to `start`.
     LogStart { start: Offset },
     /// A leader epoch begins.
     Epoch { epoch: LeaderEpoch, start: Offset },
-    /// The partition is gone; its directory will be.
+    /// The partition is deleted. Its directory is removed later.
     Delete { name: TopicName },
 }
 
-/// A record's fixed part.
+/// A record's header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct RecordHeader {
     pub(crate) kind: u8,
@@ -106,9 +106,10 @@ impl Record {
         }
     }
 
-    /// Appends the encoded record to `out`: a head, and for an append the batches as they are.
+    /// Appends the encoded record to `out`. The batches of an append follow as a separate piece, without being copied.
     pub(crate) fn encode(&self, id: LogId, operation: u64, out: &mut Vec<Bytes>) {
-        // The body follows the header, which is filled in below. An append needs one allocation.
+        // The buffer starts with space for the header, which is filled in below. Its capacity is chosen so that an
+        // append needs only one allocation.
         let mut body =
             BytesMut::with_capacity(RECORD_HEADER_BYTES + 8 + crate::batch::HEADER_BYTES);
         body.put_bytes(0, RECORD_HEADER_BYTES);
@@ -149,7 +150,7 @@ impl Record {
         out.extend(Some(tail).filter(|tail| !tail.is_empty()));
     }
 
-    /// The bytes [`Record::encode`] makes of it, at most.
+    /// An upper bound of the size that [`Record::encode`] produces.
     pub(crate) fn encoded_bytes_max(&self) -> usize {
         RECORD_HEADER_BYTES
             + match self {
@@ -161,7 +162,7 @@ impl Record {
             }
     }
 
-    /// Reads a record's body; `None` if it is not one.
+    /// Parses a record's body. Returns `None` if it is malformed or of an unknown kind.
     pub(crate) fn decode(kind: u8, body: &Bytes) -> Option<Self> {
         let mut input = body.clone();
         let record = match kind {
@@ -197,7 +198,7 @@ impl Record {
 }
 
 impl RecordHeader {
-    /// Reads a record's fixed part; `None` if `bytes` ends before its body does.
+    /// Parses a record's header. Returns `None` if `bytes` does not contain the whole record.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut input = bytes.get(..RECORD_HEADER_BYTES)?;
         let kind = input.get_u8();

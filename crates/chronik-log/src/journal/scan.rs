@@ -1,10 +1,10 @@
-//! Reading the journal after a stop: every operation that may have to be done again.
+//! Reads the journal at startup, and collects every operation that may have to be replayed.
 //!
-//! Keeps I13. Reading ends at the first invalid frame. A valid frame after it proves nothing by
-//! itself (frames of one window may persist in any order), unless its "durable up to", or the
-//! header of a later file, says that the missing one had been synced: that is a hole. Reading
-//! goes on behind it, so that what is missing can be named partition by partition.
-//! Payloads stay in their files; only their places are kept.
+//! Maintains I13. Reading ends at the first invalid frame. A valid frame after it proves nothing by itself, because the
+//! frames of one group commit may reach the disk in any order. But if that frame's "durable up to", or the header of a
+//! later file, shows that the invalid frame had been synced, the journal has a hole. Reading then continues after the
+//! hole, so that the missing operations can be reported for each partition. Payloads stay in their files; only their
+//! positions are kept.
 
 pub(crate) mod end;
 
@@ -23,7 +23,7 @@ use super::record::{LogId, RECORD_HEADER_BYTES, Record, RecordHeader, State};
 use crate::error::{FileError, OpenError};
 use crate::read_ahead::{READ_AHEAD_BYTES, ReadAhead};
 
-/// Bytes in a journal file.
+/// A byte range in a journal file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct JournalRange {
     /// Index into [`Scanned::live`].
@@ -32,7 +32,7 @@ pub(crate) struct JournalRange {
     pub(crate) bytes: usize,
 }
 
-/// A numbered operation, its payload left where it is.
+/// A numbered operation. The batches of an append stay in the journal file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Operation {
     Append {
@@ -54,26 +54,26 @@ pub(crate) enum Operation {
     },
 }
 
-/// What the journal says of one partition.
+/// The state and the operations that the journal holds for one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Traced {
     pub(crate) name: TopicName,
     pub(crate) class: Durability,
     pub(crate) state: Option<State>,
-    /// Those not covered by `state`.
+    /// The operations that `state` does not cover, by operation number.
     pub(crate) operations: BTreeMap<u64, Operation>,
-    /// The greatest operation number some later record says the journal had.
+    /// The greatest operation number that any record shows to have been journaled.
     pub(crate) journaled: u64,
-    /// Whether a record behind the hole spoke of it.
+    /// Whether a record of this partition follows the hole.
     pub(crate) seen_after_hole: bool,
 }
 
-/// Where the journal is missing something it had made durable.
+/// A position at which the journal lacks frames that had been durable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JournalHole {
     /// The file's name.
     pub file: String,
-    /// The first byte that is not what it should be.
+    /// The position of the first invalid byte.
     pub position: u64,
     /// The sequence of the first missing frame.
     pub frame: u64,
@@ -82,27 +82,27 @@ pub struct JournalHole {
 /// A file's index and a byte position in it.
 type Spot = (usize, u64);
 
-/// Everything recovery needs.
+/// The result of scanning the journal, which is the input of recovery.
 #[derive(Debug, Default)]
 pub(crate) struct Scanned {
     /// Files that hold operations, oldest first.
     pub(crate) live: Vec<(FileHeader, JournalFile)>,
-    /// Files that hold nothing.
+    /// Files that are unused or superseded.
     pub(crate) dead: Vec<JournalFile>,
     pub(crate) partitions: BTreeMap<LogId, Traced>,
     pub(crate) deleted: BTreeMap<LogId, TopicName>,
     pub(crate) hole: Option<JournalHole>,
-    /// What shows that the journal has lost synced frames at its end.
+    /// The evidence, if the journal has lost synced frames at its end.
     pub(crate) lost_end: Option<String>,
-    /// Whether the newest file's header is the mark's copy, because its own is corrupt.
+    /// Whether the newest file's header is corrupt, and was replaced by the copy in the sync mark.
     pub(crate) has_restored_header: bool,
-    /// Logs with operations before any record that names them.
+    /// The logs that have operations before any record with their topic name.
     unnamed: BTreeSet<LogId>,
     /// The sequence after the last valid frame.
     pub(crate) next_frame: u64,
     pub(crate) frames: u64,
     pub(crate) bytes: u64,
-    /// Of the live file with this index.
+    /// The index of a live file, and the read-ahead state for that file.
     read_ahead: (usize, ReadAhead),
 }
 
@@ -137,7 +137,7 @@ impl Scanned {
             by_sequence.insert(header.sequence, (header, scanned.dead.remove(at)));
             scanned.has_restored_header = true;
         }
-        // Down from the newest to the first one that is superseded or gone.
+        // Collects the live files from the newest downwards, until a file is superseded or missing.
         let first_live = by_sequence
             .last_key_value()
             .map_or(0, |(_, (header, _))| header.first_live);
@@ -160,12 +160,12 @@ impl Scanned {
         Ok(scanned)
     }
 
-    /// Whether a record names the log, as one that exists or was deleted.
+    /// Whether the journal has a create, state or delete record for the log.
     pub(crate) fn knows(&self, id: &LogId) -> bool {
         self.partitions.contains_key(id) || self.deleted.contains_key(id)
     }
 
-    /// Whether there are operations of a log that no record names.
+    /// Whether there are operations of a log that has no create, state or delete record.
     pub(crate) fn has_unknown_logs(&self) -> bool {
         self.unnamed.iter().any(|id| !self.knows(id))
     }
@@ -175,14 +175,14 @@ impl Scanned {
         self.live.last().map_or(0, |(header, _)| header.sequence)
     }
 
-    /// The bytes of a place.
+    /// Reads a byte range of a live file.
     pub(crate) fn fetch(&self, place: JournalRange) -> Result<Bytes, FileError> {
         let file = &self.live[place.file].1;
         read_up_to(&*file.file, place.position, place.bytes)
             .map_err(|e| FileError::new("read", &file.path, e))
     }
 
-    /// Returns the position after the last valid frame of the newest file.
+    /// Reads all frames, and returns the position after the last valid frame of the newest file.
     fn walk(&mut self, progress: &AtomicU64) -> Result<u64, OpenError> {
         let mut at = (0, FRAMES_AT);
         while at.0 < self.live.len() {
@@ -221,7 +221,8 @@ impl Scanned {
         Ok(at.1)
     }
 
-    /// The first place behind an invalid frame where the journal proves that it had been durable.
+    /// Finds the first frame after an invalid one which proves that the invalid frame had been durable. Returns its
+    /// position and sequence.
     fn behind_hole(&mut self, at: Spot) -> Result<Option<(Spot, u64)>, OpenError> {
         let missing = self.next_frame;
         let end = self.live[at.0].1.bytes;
@@ -236,7 +237,7 @@ impl Scanned {
             }
             position += FRAME_ALIGN;
         }
-        // The next file was begun only after everything before it was durable.
+        // The writer begins the next file only after everything before it is durable, so that file is proof too.
         let next = self
             .live
             .get(at.0 + 1)
@@ -253,7 +254,7 @@ impl Scanned {
         self.read_ahead.1.request(&*journal.file, position..end);
     }
 
-    /// A valid frame at a place, with a certain sequence or any.
+    /// Reads the frame at a position, if it is valid. If `sequence` is given, the frame must have that sequence.
     fn frame_at(
         &mut self,
         (file, position): (usize, u64),
@@ -389,7 +390,7 @@ impl Traced {
         self.state.as_ref().map_or(0, |state| state.covered)
     }
 
-    /// The first operation number that should be there and is not.
+    /// The number of the first operation that is missing from the journal.
     pub(crate) fn first_missing(&self) -> Option<u64> {
         let mut next = self.covered() + 1;
         for number in self.operations.keys() {

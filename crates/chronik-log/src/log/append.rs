@@ -48,7 +48,7 @@ pub struct Appended {
     pub log_append_time: Option<Timestamp>,
     /// The log start offset.
     pub log_start: Offset,
-    /// Whether this is a retry of a stored batch. Its response waits for the same durability.
+    /// Whether this is a retry of a stored batch. Its response must also wait until that batch is durable.
     pub duplicate: bool,
 }
 
@@ -78,9 +78,9 @@ impl DirOwner {
 impl PartitionLog {
     /// Appends a client's (or coordinator's) batch at the end of the log.
     ///
-    /// Does not wait: the batch is in the page cache, and queued for the next group commit. It is durable when the
-    /// durable end has passed its last offset. With `quorum-memory` that is at once, and the listener is not called.
-    /// After an error, no part of the batch is in the log.
+    /// This does not wait: on return, the batch is in the page cache and queued for the next group commit. It is
+    /// durable when the durable end has passed its last offset. With `quorum-memory` that happens at once, and the
+    /// listener is not called. After an error, no part of the batch is in the log.
     pub fn append(self: &Arc<Self>, append: AppendAsLeader) -> Result<Appended, AppendError> {
         self.append_verified(append, None)
     }
@@ -118,7 +118,7 @@ impl PartitionLog {
             return Err(AppendError::StaleLeaderEpoch { latest });
         }
         let max = state.config.segment_bytes;
-        // A marker that is refused for good would leave its transaction open.
+        // Markers are exempt, because a permanently rejected marker would leave its transaction open.
         if batch.len() as u64 > max && !header.is_control() {
             return Err(AppendError::LargerThanSegment {
                 bytes: batch.len() as u64,
@@ -333,7 +333,7 @@ impl PartitionLog {
         }
     }
 
-    /// Makes the directory and `partition.metadata` before the first file.
+    /// Creates the directory and `partition.metadata`, before the log's first file is written.
     pub(super) fn make_dir(&self, state: &mut State) -> Result<(), FileError> {
         if state.directory.is_made {
             return Ok(());
@@ -356,8 +356,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Clears an existing directory of this name. The remains of a creation that never became durable are deleted. A
-    /// directory with another topic id is kept as a stray, as in Kafka.
+    /// Moves an existing directory with this log's name out of the way. The remains of a creation that never became
+    /// durable are deleted. A directory with another topic id is kept as a stray, as in Kafka.
     fn set_leftover_aside(&self) -> Result<(), FileError> {
         // A crash can leave a `partition.metadata` without an id, or an empty directory.
         let is_empty = || {
@@ -369,7 +369,7 @@ impl PartitionLog {
         };
         if self.dir_owner()?.is_ours() || is_empty() {
             self.shared.remover.rename_for_deletion(&self.dir_name)?;
-            // A refused rename is only logged, and the new log must not begin among the old files.
+            // A failed rename is only logged, so the result is checked: the new log must not begin among the old files.
             if is_empty() || matches!(self.shared.env.disk.exists(&self.dir), Ok(false)) {
                 return Ok(());
             }
@@ -416,14 +416,15 @@ impl PartitionLog {
                 let is_due = active.size + bytes > state.config.segment_bytes
                     || index_is_full(active, state.config.segment_index_bytes)
                     || is_old(active, state, first.max_timestamp, now);
-                // A closed segment keeps its descriptor until a checkpoint. Without a further one, this segment grows on.
+                // A closed segment keeps its file descriptor until a checkpoint. If no descriptor is left for a new
+                // segment, the roll is postponed.
                 let is_postponed = active.dirty && self.shared.descriptors.are_used_up();
                 active.size > 0 && (is_full || (is_due && !is_postponed))
             }
         };
         if due {
-            // The new segment includes a gap from the leader's compaction, if its index can span it. The log may later
-            // start or be truncated within that gap.
+            // If the leader's compaction left a gap before this batch, the new segment includes the gap, provided that
+            // its index can span it. The log may later start or be truncated within that gap.
             let reach = last.last_offset().get() - state.log_end.get();
             let base = match i32::try_from(reach) {
                 Ok(_) => state.log_end,
@@ -434,8 +435,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Begins a segment at `base`: the old one's indexes and a small producer state are written to
-    /// the page cache. The housekeeper syncs them.
+    /// Starts a new segment at `base`. The old segment's indexes, and the producer state if it is small, are written to
+    /// the page cache, and the housekeeper syncs them.
     pub(super) fn roll(
         &self,
         state: &mut State,
@@ -444,7 +445,7 @@ impl PartitionLog {
     ) -> Result<(), FileError> {
         let shared = &*self.shared;
         if let Some(active) = state.segments.back_mut() {
-            // Retention and recovery roll on a full disk too. A checkpoint writes the indexes later.
+            // Retention and recovery must roll even on a full disk. A checkpoint then writes the indexes later.
             unless_out_of_space(active.finish(shared))?;
             self.snapshot_for_roll(state)?;
             if state.segments.len() == 1 {
@@ -463,7 +464,7 @@ impl PartitionLog {
 }
 
 impl PartitionLog {
-    /// The file that appends go to, if it has been removed from its directory.
+    /// The path of the active segment's file, if the file has been removed from its directory.
     pub(crate) fn removed_segment(&self) -> Option<std::path::PathBuf> {
         let state = self.lock();
         let active = state.segments.back().filter(|_| state.gate == Gate::Open)?;
@@ -497,7 +498,7 @@ fn is_old(segment: &Segment, state: &State, timestamp: i64, now: Timestamp) -> b
         _ => now.as_millis().saturating_sub(segment.begun),
     };
     let config = &state.config;
-    // Only closed segments are compacted.
+    // `max.compaction.lag.ms` also forces a roll, because only closed segments are compacted.
     let lag = config
         .max_compaction_lag_ms
         .filter(|_| config.cleanup_compact);

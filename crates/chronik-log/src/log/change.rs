@@ -1,8 +1,9 @@
-//! Truncate, reset, move the start, switch the class, delete or set aside.
+//! Changes to a log other than appends: truncation, reset, raising the log start offset, changing the durability,
+//! deletion, and renaming the directory as a stray.
 //!
-//! Whatever takes bytes away is durable in the journal before it touches a file: the record goes
-//! into the queue, the log is busy meanwhile, and the journal's writer calls `apply_*` after the
-//! sync. Dropping a returned future does not undo what was asked for.
+//! An operation that removes data is durable in the journal before it touches a file: its record is queued, the log is
+//! busy meanwhile, and the journal writer calls `apply_*` after the sync. Dropping a returned future does not cancel
+//! the operation.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,16 +21,17 @@ use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers::Producers;
 use crate::shared::remover::WaitsForDirectory;
 
-/// The most segments that one record of the journal deletes: all logs wait while its writer renames files.
+/// The most segments that one journal record deletes. It is limited because all logs wait while the journal writer
+/// renames files.
 const DELETIONS_MAX: usize = 128;
 
 impl PartitionLog {
-    /// Removes all records from `to` on; a batch that reaches beyond `to` goes whole, and if the
-    /// log starts within that batch, its start goes down to the batch's base. Returns the
-    /// new log end when the files are cut. In `quorum-fsync` a crash cannot bring anything back then.
+    /// Removes all records at and after `to`. A batch that spans `to` is removed entirely, and if the log start offset
+    /// lies within that batch, it is lowered to the batch's base offset. Returns the new log end offset once the files
+    /// are truncated. With `quorum-fsync`, a crash after that cannot bring the records back.
     pub async fn truncate(self: &Arc<Self>, to: Offset) -> Result<Offset, LogError> {
         self.check_intact_before(to)?;
-        // The gate must open again even if the caller goes away.
+        // The truncation runs in its own task, because the gate must reopen even if the caller drops this future.
         detached(Arc::clone(self).run_truncation(to)).await
     }
 
@@ -49,7 +51,8 @@ impl PartitionLog {
             state.gate = Gate::Busy;
             end
         };
-        // Not in the journal writer, for which the appends of all logs wait.
+        // The producer state is prepared here instead of in the journal writer, which would delay the appends of all
+        // logs.
         let log = Arc::clone(&self);
         let prepared = blocking(move || log.prepare_producers(end)).await;
         let (sender, done) = oneshot::channel();
@@ -71,8 +74,8 @@ impl PartitionLog {
         Ok(end)
     }
 
-    /// Removes everything; the log goes on at `start`. For a follower whose whole log lies
-    /// outside its leader's.
+    /// Removes all records and restarts the log at `start`. This is for a follower whose whole log lies outside its
+    /// leader's offset range.
     pub async fn reset(self: &Arc<Self>, start: Offset) -> Result<(), LogError> {
         let (done, replaced) = {
             let _no_swap = self.rewriting.lock().await;
@@ -91,18 +94,19 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Keeps the journal writer from having to free a large state that it replaces.
+    /// Keeps a copy of a large producer state, so that the journal writer does not have to free it when it replaces the
+    /// state.
     fn copy_if_large(&self, state: &State) -> Option<Producers> {
         let is_large = self.has_large_producer_state(state);
         is_large.then(|| state.producers.clone())
     }
 
-    /// Moves the log's start (DeleteRecords, a leader's start on a follower), and says whether it
-    /// did: a start that is not above the present one changes nothing. Readers see it at once; it is
-    /// durable, and segments below may go, when the future is ready.
+    /// Raises the log start offset, for DeleteRecords or to follow the leader's. Returns false, and changes nothing, if
+    /// `start` is not above the current value. Readers see the new offset at once. When the future completes, it is
+    /// durable and the segments below it may be deleted.
     pub async fn set_log_start(self: &Arc<Self>, start: Offset) -> Result<bool, LogError> {
         let Some(done) = self.raise_log_start(start)? else {
-            // Whoever moved it may still be waiting.
+            // Another caller may have raised the offset, and its record may not be durable yet.
             self.shared.journal.queue.flush().await;
             return Ok(false);
         };
@@ -110,8 +114,9 @@ impl PartitionLog {
         Ok(true)
     }
 
-    /// The same for one of many logs: the starts of all are durable after one
-    /// [`LogManager::flush`](crate::LogManager::flush), also those that others have moved.
+    /// Like [`Self::set_log_start`], but without waiting, for a caller that changes many logs. One
+    /// [`LogManager::flush`](crate::LogManager::flush) makes all their log start offsets durable, including those that
+    /// other callers have raised.
     pub fn begin_log_start(self: &Arc<Self>, start: Offset) -> Result<bool, LogError> {
         Ok(self.raise_log_start(start)?.is_some())
     }
@@ -152,13 +157,13 @@ impl PartitionLog {
         }
     }
 
-    /// Switches the durability class: everything appended so far is synced and the recovery point
-    /// raised to the log end before the first append under the new class. Appends are refused as
-    /// busy during the last, short sync.
+    /// Changes the log's durability. Before the first append under the new durability, all earlier appends are synced
+    /// and the recovery point is raised to the log end. Appends are rejected as busy during the final, short sync.
     pub async fn set_durability(self: &Arc<Self>, class: Durability) -> Result<(), LogError> {
         let (sender, done) = oneshot::channel();
         let log = Arc::clone(self);
-        // A task of its own: taken files must be synced even if the caller goes away.
+        // This runs in its own task, because the files that a checkpoint has marked clean must be synced even if the
+        // caller drops this future.
         spawn_owner(&self.shared.env.exit, "durability change", async move {
             let _ = sender.send(log.switch_durability(class).await);
         });
@@ -166,7 +171,7 @@ impl PartitionLog {
     }
 
     async fn switch_durability(self: &Arc<Self>, class: Durability) -> Result<(), LogError> {
-        // The journal knows the log then, and its state record cannot wait behind its creation.
+        // The flush journals the log's creation, so that its state record cannot be queued behind the create record.
         self.shared.journal.queue.flush().await;
         let _alone = self.shared.housekeeper.checkpointing.lock().await;
         {
@@ -176,7 +181,7 @@ impl PartitionLog {
                 return Ok(());
             }
         }
-        // Most of the work while appends go on, the rest behind the gate.
+        // Most data is synced while appends continue. The rest is synced after the gate is closed.
         if let Some(work) = self.begin_checkpoint(Scope::Everything)? {
             sync(&self.shared, &mut [work]).await;
         }
@@ -200,7 +205,8 @@ impl PartitionLog {
                 return Err(LogError::NotFound);
             }
             if work.is_some_and(|work| !self.cover(&mut state, &work)) {
-                // A log start queued before the gate closed has taken a segment away: again.
+                // A log start change that was queued before the gate closed has deleted a segment, so the checkpoint is
+                // repeated.
                 continue;
             }
             state.class = class;
@@ -216,7 +222,8 @@ impl PartitionLog {
         };
         done.await.map_err(|_| LogError::Closed)?;
         if class == Durability::QuorumMemory {
-            // Only now: an append the journal never sees would be cut off while it says otherwise.
+            // The gate opens only after the state record is durable. Until then the journal says `quorum-fsync`, so
+            // recovery would truncate an append that was not journaled.
             let mut state = self.lock();
             state.durable_end = state.log_end;
             if state.gate == Gate::Busy {
@@ -226,7 +233,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Called by the manager before [`Self::begin_delete`]: no more appends or reads.
+    /// Rejects all further appends and reads. The manager calls this before [`Self::begin_delete`].
     pub(crate) fn end_use(&self) -> Result<(), LogError> {
         let mut state = self.lock();
         if state.gate == Gate::Deleted {
@@ -236,8 +243,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// As [`Self::end_use`], and the directory gets a name under which nobody looks for this log: that
-    /// name, if there is a directory.
+    /// Like [`Self::end_use`], but also renames the directory as a stray, so that it is no longer found as this log.
+    /// Returns the new name, if there is a directory.
     pub(crate) async fn leave_directory(&self) -> Result<Option<String>, LogError> {
         let _no_swap = self.rewriting.lock().await;
         let mut state = self.lock();
@@ -250,8 +257,8 @@ impl PartitionLog {
         Ok(renamed)
     }
 
-    /// Called by the manager for a log that is out of use: its directory is renamed, and removed later,
-    /// once the record is durable.
+    /// Queues the delete record of a log that is out of use; called by the manager. Once the record is durable, the
+    /// directory is renamed, and it is removed later.
     pub(crate) fn begin_delete(self: &Arc<Self>) -> Result<oneshot::Receiver<()>, LogError> {
         let (sender, done) = oneshot::channel();
         let name = self.key.topic.clone();
@@ -262,7 +269,7 @@ impl PartitionLog {
         }
     }
 
-    /// The segment, byte position and batch boundary at which a truncation to `to` cuts.
+    /// The segment index, byte position and batch boundary at which a truncation to `to` takes effect.
     pub(super) fn boundary(
         &self,
         state: &mut State,
@@ -278,7 +285,7 @@ impl PartitionLog {
         let mut end = segment.base;
         let mut cut = to;
         let position = segment.scan(shared)?.headers(from, |header, _| {
-            // After a crash, what lies behind `to` may be anything.
+            // After a crash, the bytes after `to` may be garbage.
             if header.base_offset < end {
                 return false;
             }
@@ -311,7 +318,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Cuts segments and indexes so that the log ends at the batch boundary `to`.
+    /// Truncates segments and indexes so that the log ends at the batch boundary `to`.
     pub(super) fn cut_files(&self, state: &mut State, to: Offset) -> Result<(), FileError> {
         let (at, position, _) = self.boundary(state, to)?;
         while state.segments.len() > at + 1 {
@@ -331,7 +338,7 @@ impl PartitionLog {
         self.remove_snapshots(to, Offset::new(i64::MAX))
     }
 
-    /// The recovery point at the end of the last segment as it is.
+    /// The recovery point at the current end of the last segment.
     pub(super) fn point_at_end(&self, state: &State) -> RecoveryPoint {
         RecoveryPoint {
             offset: state.log_end,
@@ -341,7 +348,7 @@ impl PartitionLog {
     }
 
     pub(super) fn apply_reset(&self, state: &mut State, start: Offset) -> Result<(), FileError> {
-        // What stays below the new start is never read.
+        // A forward reset tolerates files that cannot be deleted, because data below the new start is never read.
         let is_forward = start >= state.log_end;
         let check = |removed| {
             if is_forward {
@@ -386,7 +393,7 @@ impl PartitionLog {
         (self.delete_segments_below(state, start, usize::MAX)).map(drop)
     }
 
-    /// Returns whether more than `count_max` could go.
+    /// Deletes up to `count_max` segments below `start`. Returns whether more segments could be deleted.
     fn delete_segments_below(
         &self,
         state: &mut State,
@@ -394,11 +401,12 @@ impl PartitionLog {
         count_max: usize,
     ) -> Result<bool, FileError> {
         if state.changes.swapping {
-            // A compaction renames files; it calls again when it is done.
+            // A compaction is renaming files, and calls this function again when it is done.
             return Ok(false);
         }
         let count_before = state.segments.len();
-        // Only segments wholly below the start and the recovery point, and never the active one.
+        // Only segments entirely below both the log start offset and the recovery point are deleted, and never the
+        // active one.
         while let Some(next) = state.segments.get(1).map(|segment| segment.base) {
             if next > start.min(state.log_start) || !state.is_below_recovery_point(next) {
                 break;
@@ -418,14 +426,15 @@ impl PartitionLog {
         Ok(false)
     }
 
-    /// For the journal writer: deletes some segments, and queues another record for the rest.
+    /// Called by the journal writer: deletes some segments, and queues another record for the rest.
     pub(super) fn continue_deletion(
         self: &Arc<Self>,
         state: &mut State,
         start: Offset,
     ) -> Result<(), FileError> {
         let has_more = self.delete_segments_below(state, start, DELETIONS_MAX)?;
-        // Behind a truncation or a reset the record could raise a start that was lowered.
+        // The gate must be open: if the record followed a truncation or a reset, it could raise a log start offset that
+        // they had lowered.
         if has_more && state.gate == Gate::Open && !self.shared.is_closing.load(Ordering::Relaxed) {
             let start = start.min(state.log_start);
             self.enqueue(state, Record::LogStart { start }, None);
@@ -441,7 +450,7 @@ impl PartitionLog {
         state.changes.generation += 1;
         state.forget_aborted();
         if !state.directory.is_own {
-            // Nothing of this log is on disk; a directory of its name is somebody else's.
+            // This log has no files on disk, so a directory with its name belongs to another log.
             self.shared.remover.has_no_directory(&self.dir_name);
             return Ok(());
         }
@@ -458,21 +467,21 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// The same for one file, if it is there.
+    /// Renames one file, if it exists, and leaves its removal to the housekeeper.
     pub(super) fn delete_file_later(&self, name: &str) -> Result<(), FileError> {
         let path = self.dir.join(name);
         let to = self.dir.join(format!("{name}.deleted"));
         match self.shared.env.disk.rename(&path, &to) {
             Ok(()) => self.shared.remover.add_file_deletion(to),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
-            // The longer name needs a directory block.
+            // The longer name may need a new directory block, so on a full disk the file is removed directly.
             Err(e) if chronik_io::is_out_of_space(&e) => self.remove_if_there(name)?,
             Err(e) => return Err(FileError::new("rename", &path, e)),
         }
         Ok(())
     }
 
-    /// Unlinks a segment's files at once. A large one is only renamed, because freeing it takes long.
+    /// Unlinks a segment's files at once. A large log file is only renamed, because freeing its blocks takes long.
     pub(super) fn remove_segment(&self, mut segment: Segment) -> Result<(), FileError> {
         segment.dirty = false;
         segment.close_if_clean(&self.shared);
@@ -482,7 +491,7 @@ impl PartitionLog {
         self.remove_segment_files(segment.base)
     }
 
-    /// The same for a segment that is not open.
+    /// Unlinks the files of a segment that is not open.
     pub(super) fn remove_segment_files(&self, base: Offset) -> Result<(), FileError> {
         for suffix in [".log", ".index", ".timeindex", ".txnindex"] {
             self.remove_if_there(&super::segment::file_name(base, suffix))?;

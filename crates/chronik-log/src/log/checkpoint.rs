@@ -1,12 +1,11 @@
-//! A checkpoint of one log: sync what was written, then say so in the journal.
+//! A checkpoint of one log: syncs the log's files, then records that in the journal.
 //!
-//! `begin` notes under the lock what is there and takes the files; they are synced without the
-//! lock; `finish` raises the recovery point and queues the state record. Only when that record
-//! is durable may the journal files with the covered operations be used again.
-//! Indexes are opened only then, some at a time, because a backfill can close thousands of segments between two checkpoints.
-//! A failed sync ends the process, so a file that was taken counts as clean.
-//! A checkpoint needs no free disk space, because the journal depends on it: what can be derived
-//! from the log is left out on a full disk, and written by a later checkpoint.
+//! `begin` captures the log's state and collects its dirty files under the lock. The files are synced without the lock,
+//! and `finish` then raises the recovery point and queues the state record. The journal files with the covered
+//! operations may be reused only once that record is durable. Index files are opened only for the sync, a few at a
+//! time, because a backfill can close thousands of segments between two checkpoints. A failed sync ends the process, so
+//! a file counts as clean as soon as it is collected. A checkpoint needs no free disk space, because the journal
+//! depends on it: on a full disk, data that can be derived from the log is skipped, and a later checkpoint writes it.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -32,29 +31,30 @@ use crate::producers;
 /// What a checkpoint syncs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
-    /// As `Journaled`, while acknowledgements wait: no large producer snapshot.
+    /// Like `Journaled`, but without a large producer snapshot, because acknowledgements are waiting for this
+    /// checkpoint.
     Commit,
-    /// What the journal holds, and closed segments.
+    /// The data that is in the journal, and all closed segments.
     Journaled,
-    /// Also the active segment of a `quorum-memory` log, and all indexes.
+    /// In addition, the active segment of a `quorum-memory` log, and all indexes.
     Everything,
 }
 
-/// What one log's checkpoint has to sync and may say afterwards.
+/// The files that one log's checkpoint must sync, and the state that it may record afterwards.
 #[derive(Debug)]
 pub(crate) struct CheckpointWork {
     pub(crate) log: Arc<PartitionLog>,
     scope: Scope,
     files: Vec<(PathBuf, Arc<dyn File>, u64)>,
-    /// Those with unsynced entries. They are not open.
+    /// The index files with unsynced entries. They are not open yet.
     indexes: Vec<PathBuf>,
-    /// The partition's directory, if names in it changed.
+    /// The partition's directory, if its entries have changed.
     dir: Option<PathBuf>,
-    /// A synced temporary file and the name it gets then.
+    /// A temporary file, and the name that it gets after its sync.
     rename: Option<(PathBuf, PathBuf)>,
     /// The offset of the newest producer snapshot among the files.
     snapshot: Option<Offset>,
-    /// One that is still to be written.
+    /// A large producer snapshot that is still to be written.
     large_snapshot: Option<LargeSnapshot>,
     point: RecoveryPoint,
     covered: u64,
@@ -64,8 +64,8 @@ pub(crate) struct CheckpointWork {
     pub(crate) is_partial: bool,
 }
 
-/// Syncs what was taken, the files of all logs together. A failure ends the process, unless it is
-/// that a log was deleted meanwhile and its directory has another name now.
+/// Syncs the collected files of all logs together. A failure ends the process, unless its cause is that a log was
+/// deleted meanwhile and its directory renamed.
 pub(crate) async fn sync(shared: &Shared, works: &mut [CheckpointWork]) {
     write_large_snapshots(shared, works).await;
     let (disk, works) = (&shared.env.disk, &*works);
@@ -128,7 +128,8 @@ async fn sync_files(shared: &Shared, works: &[CheckpointWork]) {
     }
     for paths in indexes.chunks((shared.options.open_files_max / 8).max(1)) {
         for &path in paths {
-            // A step that has files does not wait, because its own descriptors may be the missing ones.
+            // If descriptors run out, the current step is synced and closed before waiting, because it may hold the
+            // missing descriptors itself.
             let opened = match disk.open(path, OpenMode::ReadWrite) {
                 Err(error) if chronik_io::is_too_many_open_files(&error) => {
                     sync_step(shared, works, std::mem::take(&mut step)).await;
@@ -138,7 +139,7 @@ async fn sync_files(shared: &Shared, works: &[CheckpointWork]) {
             };
             match opened {
                 Ok(file) => step.push((path, file)),
-                // Its segment was deleted meanwhile.
+                // The index's segment was deleted meanwhile.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => fatal(shared, FileError::new("open", path, error)).await,
             }
@@ -191,22 +192,22 @@ async fn fatal(shared: &Shared, error: FileError) -> ! {
 }
 
 impl PartitionLog {
-    /// Takes what has to be synced; `None` for a log that is gone. The work must be synced:
-    /// what it took counts as clean. After an error nothing was taken.
+    /// Collects the files to sync. Returns `None` for a log that is deleted, offline or not yet journaled. The caller
+    /// must sync the returned work, because its files now count as clean. After an error, no file was marked clean.
     pub(crate) fn begin_checkpoint(
         self: &Arc<Self>,
         scope: Scope,
     ) -> Result<Option<CheckpointWork>, FileError> {
         let mut state = self.lock();
-        // The state of a log the journal does not know would wait behind its creation.
+        // Until the log's creation is journaled, its state record would have to wait behind the create record.
         if !state.journal.is_created || matches!(state.gate, Gate::Deleted | Gate::Offline) {
             return Ok(None);
         }
         self.begin(&mut state, scope).map(Some)
     }
 
-    /// For a recovery that cannot journal the operations again: takes what covers them, if there are
-    /// any. Once that is synced, [`Self::finish_recovery_checkpoint`] follows.
+    /// Collects the files that cover the log's replayed operations, if it has any, for a recovery that cannot journal
+    /// the operations again. After the sync, the caller calls [`Self::finish_recovery_checkpoint`].
     pub(crate) fn begin_recovery_checkpoint(
         self: &Arc<Self>,
     ) -> Result<Option<CheckpointWork>, FileError> {
@@ -217,7 +218,7 @@ impl PartitionLog {
             .transpose()
     }
 
-    /// The log's state record covers all of its operations from now on.
+    /// Marks all of the log's operations as covered, so that its state record includes them from now on.
     pub(crate) fn finish_recovery_checkpoint(&self, work: &CheckpointWork) {
         let is_covered = self.cover(&mut self.lock(), work);
         assert!(is_covered, "nothing changes a log during recovery");
@@ -239,7 +240,7 @@ impl PartitionLog {
                 || state.checkpoints.since_index_sync >= shared.options.index_sync_bytes);
         let (mut files, mut rename, mut large_snapshot) = (Vec::new(), None, None);
         let is_written = state.snapshot_files.newest == Some(state.log_end);
-        // One that a start has found is synced again before closed segments may go.
+        // A snapshot that was found at startup is synced again before closed segments may be deleted.
         let wants_snapshot = with_indexes
             && plan != SnapshotPlan::Skip
             && (!is_written || (is_snapshot_due && state.lacks_roll_snapshot()))
@@ -252,7 +253,7 @@ impl PartitionLog {
         let take_snapshot = !files.is_empty();
         let lacks_space = wants_snapshot && !take_snapshot && large_snapshot.is_none();
         if lacks_space {
-            // Deletion frees space, so it cannot wait for a snapshot that needs some.
+            // Deleting segments frees space, so it must not wait for a snapshot that needs free space.
             state.snapshots.cover(state.log_end);
         }
         files.extend(state.snapshot_files.rolled.clone());
@@ -284,7 +285,7 @@ impl PartitionLog {
         if take_snapshot {
             state.note_snapshot(files[0].2);
         }
-        // That of a roll may have been truncated away since.
+        // The snapshot written at a roll may have been removed by a truncation since then.
         let rolled = state.snapshot_files.rolled.take().map(|(path, ..)| path);
         let is_rolled = |at| rolled.is_some_and(|path| path.ends_with(producers::file_name(at)));
         let snapshot = state
@@ -398,8 +399,8 @@ impl PartitionLog {
         Ok(written)
     }
 
-    /// Everything in `work` is durable: raises the recovery point and queues the state record.
-    /// `None` if the log changed meanwhile; its next checkpoint covers it.
+    /// Raises the recovery point and queues the state record, once everything in `work` is durable. Returns `None` if
+    /// the log has changed meanwhile, in which case its next checkpoint covers it.
     pub(crate) fn finish_checkpoint(
         self: &Arc<Self>,
         work: &CheckpointWork,
@@ -415,7 +416,8 @@ impl PartitionLog {
             .then_some(done)
     }
 
-    /// Raises the recovery point to what `work` synced, unless bytes were taken away meanwhile.
+    /// Raises the recovery point to the point that `work` has synced. Returns false instead if data was removed from
+    /// the log meanwhile.
     pub(super) fn cover(&self, state: &mut State, work: &CheckpointWork) -> bool {
         if state.changes.generation != work.generation {
             return false;
@@ -427,8 +429,8 @@ impl PartitionLog {
         true
     }
 
-    /// The state record of a finished checkpoint is durable: forgets covered operations. Returns
-    /// the oldest journal file still needed.
+    /// Forgets the covered operations, once the state record of a finished checkpoint is durable. Returns the sequence
+    /// of the oldest journal file that the log still needs.
     pub(crate) fn settle(self: &Arc<Self>) -> Option<u64> {
         let mut state = self.lock();
         let covered = state.journal.covered;
@@ -452,11 +454,13 @@ impl PartitionLog {
             self.shared.housekeeper.remove_dirty(self.id(), self);
             return None;
         }
-        // Operations may be on their way into the file being written.
+        // The log stays dirty even if this is `None`, because queued operations may be about to enter the current
+        // journal file.
         oldest
     }
 
-    /// Writes back up to about `bytes_max` of what a burst has deferred; `None` if nothing is left.
+    /// Writes back up to about `bytes_max` of the data whose writeback a burst has deferred. Returns `None` if none is
+    /// left.
     pub(crate) fn write_back(&self, bytes_max: u64) -> Option<Writeback> {
         let mut state = self.lock();
         if state.class != Durability::QuorumFsync || state.gate == Gate::Deleted {
@@ -467,7 +471,8 @@ impl PartitionLog {
         segments.find_map(|segment| segment.write_back(bytes_max))
     }
 
-    /// Whether all that was appended is synced, or in the journal, as far as that is written.
+    /// Whether all appended data survives a power cut once the journal is written, because it is either synced or
+    /// journaled.
     pub(crate) fn outlives_power_cut(&self) -> bool {
         let state = self.lock();
         let is_journaled = state.class == Durability::QuorumFsync;
@@ -482,7 +487,7 @@ impl PartitionLog {
         }
     }
 
-    /// Writes a small file anew into the page cache.
+    /// Creates or overwrites a small file, without syncing it.
     pub(super) fn write_whole(
         &self,
         name: &str,

@@ -1,7 +1,7 @@
-//! What a log remembers of its closed segments, so that neither a checkpoint nor a question for its size
-//! reads all of them.
+//! A cached summary of a log's closed segments, so that neither a checkpoint nor a size query has to iterate over all
+//! of them.
 //!
-//! Whatever changes a closed segment also changes [`State::versions`], which makes both values invalid.
+//! Every change to a closed segment also changes [`State::versions`], which invalidates the summary.
 
 use super::State;
 use super::recover::Versions;
@@ -11,10 +11,10 @@ use super::segment::Segment;
 #[derive(Debug, Default)]
 pub(super) struct ClosedSegments {
     versions: Option<Versions>,
-    /// So many of the oldest segments are counted in `bytes`.
+    /// The number of segments, from the oldest, that are included in `bytes`.
     counted: usize,
     bytes: u64,
-    /// So many of the oldest segments have nothing to write or sync.
+    /// The number of segments, from the oldest, that have nothing to write or sync.
     synced: usize,
 }
 
@@ -39,7 +39,7 @@ impl State {
         self.closed.synced
     }
 
-    /// Returns the number of closed segments.
+    /// Resets the summary if it is stale, and returns the number of closed segments.
     fn validate_closed(&mut self) -> usize {
         let versions = Some(self.versions());
         if self.closed.versions != versions {

@@ -1,14 +1,14 @@
-//! Compaction of one log: of every key the last record stays, in closed segments that are synced,
+//! Compaction of one log, which keeps only the last record of each key. It applies to closed segments that are synced,
 //! below the recovery point and below the last stable offset.
 //!
-//! A pass finds the records that the dirty part supersedes (`build`), then rewrites the log's closed
-//! segments from its start to the end of that part, group by group (`rewrite`, `filter`), each
-//! group taking its place at once and crash-safely (`swap`). The journal need not know: it holds
-//! nothing below the recovery point. `cleaner-offset` in the partition's directory says where the
-//! clean part ends; lost, cleaning starts over. `removal` says which tombstones and markers may go.
+//! A pass finds the records that the dirty part supersedes (`build`). It then rewrites the log's closed segments from
+//! the log start to the end of the dirty part, group by group (`rewrite`, `filter`). Each rewritten group replaces its
+//! old segments at once and crash-safely (`swap`). The journal is not involved, because it holds nothing below the
+//! recovery point. The file `cleaner-offset` in the partition's directory records where the clean part ends; if it is
+//! lost, cleaning starts over. `removal` decides which tombstones and markers may be removed.
 //!
-//! Keeps I11. The offset is never ahead of what was cleaned: a truncation below takes it back.
-//! Absent: when to run, which is the cleaner's (`manager/cleaner`).
+//! Maintains I11. The cleaner offset is never ahead of the data that was cleaned, because a truncation below it lowers
+//! it. Absent: scheduling, which is in `manager/cleaner`.
 
 mod build;
 mod filter;
@@ -54,31 +54,31 @@ use crate::error::{FileError, ReadError};
 use crate::index::open_if_there;
 use crate::producers::LastBatches;
 
-/// The file in a partition's directory that says where its clean part ends.
+/// The file in a partition's directory that records where the log's clean part ends.
 pub(super) const CLEANED_FILE: &str = "cleaner-offset";
 
-/// Hardly any record with a key of its own takes less, even compressed.
+/// A practical lower bound for the size of a record with a unique key, even when compressed.
 const RECORD_BYTES_MIN: u64 = 12;
 
 /// How compacted a log is, and what its last compaction did.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Compaction {
-    /// Compaction has been below this offset.
+    /// The log has been compacted below this offset.
     pub cleaned_offset: Offset,
-    /// Bytes of closed segments below it.
+    /// The size of the closed segments below `cleaned_offset`.
     pub clean_bytes: u64,
-    /// Bytes of closed segments above it.
+    /// The size of the closed segments above `cleaned_offset`.
     pub dirty_bytes: u64,
-    /// How far the run under way is, if there is one.
+    /// The progress of the current run, if there is one.
     pub running: Option<CompactionProgress>,
-    /// The last run since the start.
+    /// The most recent run since the node started.
     pub last_run: Option<CompactionRun>,
-    /// Why it is not compacted any more, if a segment was found damaged.
+    /// Why the log is no longer compacted, if a segment was found corrupt.
     pub uncleanable: Option<String>,
 }
 
 impl Compaction {
-    /// Dirty bytes of all bytes in closed segments, 0 to 100.
+    /// The dirty bytes as a percentage of all bytes in closed segments.
     #[must_use]
     pub fn dirty_percent(&self) -> u64 {
         let total = self.clean_bytes + self.dirty_bytes;
@@ -86,56 +86,57 @@ impl Compaction {
     }
 }
 
-/// How far a run is.
+/// The progress of a compaction run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CompactionProgress {
-    /// Bytes that it has read.
+    /// The bytes read so far.
     pub read_bytes: u64,
-    /// Bytes that it will have read at its end. It grows if not all keys fit into the map at once.
+    /// The total bytes that the run is expected to read. This grows if the keys do not all fit into the key map at
+    /// once.
     pub total_bytes: u64,
 }
 
-/// What one run did.
+/// The statistics of one compaction run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CompactionRun {
-    /// When it ended, by the wall clock.
+    /// The wall-clock time at which the run ended.
     pub ended: Timestamp,
-    /// Where the dirty part began.
+    /// The first offset of the dirty part.
     pub from: Offset,
-    /// Up to where the log is clean now (exclusive).
+    /// The offset below which the log is now clean.
     pub upto: Offset,
     /// Bytes of the segments read.
     pub bytes_before: u64,
-    /// Bytes of those that took their place.
+    /// The size of the segments that replaced the ones read.
     pub bytes_after: u64,
-    /// Records met.
+    /// The number of records read.
     pub records: u64,
-    /// Records dropped.
+    /// The number of records dropped.
     pub records_dropped: u64,
 }
 
-/// What the cleaner has to know of a log.
+/// Whether a log should be compacted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cleanability {
-    /// It is this dirty, in millionths.
+    /// The log should be compacted now. The value is its dirty ratio in millionths.
     Now(u32),
-    /// Time, a sync or the high watermark holds something back.
+    /// Compaction must wait for time to pass, for a sync, or for the high watermark to advance.
     Later {
         /// Whether a checkpoint would help.
         wants_checkpoint: bool,
     },
-    /// Nothing before another segment is closed.
+    /// There is nothing to compact until another segment is closed.
     Not,
 }
 
-/// What compaction keeps in a log's state.
+/// The compaction state of a log.
 #[derive(Debug, Default)]
 pub(super) struct Cleaning {
     pub(super) running: Option<CompactionProgress>,
     pub(super) last_run: Option<CompactionRun>,
-    /// The runs that have ended since the start, with or without success.
+    /// The number of runs that have ended since the node started, whether or not they succeeded.
     pub(super) ended_runs: u64,
-    /// When the last of them ended.
+    /// When the last run ended.
     pub(super) last_turn: Option<Instant>,
     pub(super) uncleanable: Option<String>,
     pub(super) removal: Removal,
@@ -146,7 +147,7 @@ pub(super) struct Cleaning {
 /// A pass as planned under the lock.
 struct Plan {
     segments: Vec<Facts>,
-    /// When the segments were last written, in ms: those that take their place are as old.
+    /// When each segment was last written, in milliseconds. A rewritten segment inherits this time.
     begun: Vec<i64>,
     /// All segments, the active one included.
     sources: Vec<Source>,
@@ -161,7 +162,7 @@ struct Plan {
 }
 
 impl PartitionLog {
-    /// How compacted it is.
+    /// The log's compaction status.
     #[must_use]
     pub fn compaction(&self) -> Compaction {
         let state = self.lock();
@@ -177,25 +178,26 @@ impl PartitionLog {
         }
     }
 
-    /// The number of compactions since the start; `None` while one runs. While it stays, no record is removed.
+    /// The number of compactions since the node started, or `None` while one is running. As long as the number is
+    /// unchanged, compaction has removed no record.
     #[must_use]
     pub fn ended_compactions(&self) -> Option<u64> {
         let cleaning = &self.lock().cleaning;
         cleaning.running.is_none().then_some(cleaning.ended_runs)
     }
 
-    /// When the cleaner last worked on it.
+    /// When the cleaner last finished a run on this log.
     pub(crate) fn last_cleaner_turn(&self) -> Option<Instant> {
         self.lock().cleaning.last_turn
     }
 
-    /// Whether compaction asks for keys and runs here.
+    /// Whether the log is in use and has the `compact` policy, which requires keys.
     pub(crate) fn is_compacted(&self) -> bool {
         let state = self.lock();
         state.config.cleanup_compact && !matches!(state.gate, Gate::Deleted | Gate::Offline)
     }
 
-    /// Whether it should be compacted; `stable` is the high watermark (exclusive).
+    /// Whether the log should be compacted. `stable` is the high watermark (exclusive).
     pub(crate) fn cleanability(
         self: &Arc<Self>,
         stable: Offset,
@@ -227,7 +229,8 @@ impl PartitionLog {
         }
     }
 
-    /// Requests the producer snapshot that closed segments wait for, once they are worth a compaction.
+    /// If the closed segments are dirty enough to be compacted, requests the producer snapshot that their compaction
+    /// waits for.
     fn request_snapshot_if_dirty(
         self: &Arc<Self>,
         state: &mut State,
@@ -247,8 +250,8 @@ impl PartitionLog {
         }
     }
 
-    /// Compacts what may be compacted. `None` if there was nothing. A damaged segment makes the
-    /// log uncleanable; after any error what is not yet replaced is as it was.
+    /// Compacts the eligible segments. Returns `None` if there was nothing to compact. A corrupt segment makes the log
+    /// uncleanable. After any error, the segments that were not replaced yet are unchanged.
     pub(crate) async fn clean(
         self: &Arc<Self>,
         stable: Offset,
@@ -261,7 +264,7 @@ impl PartitionLog {
         let generation = plan.generation;
         self.lock().cleaning.running = Some(CompactionProgress::default());
         let result = match self.run(plan, pace).await {
-            // Its directory was renamed between two steps.
+            // The log was deleted, and its directory renamed, between two steps.
             Err(CleanError::File(_)) if self.is_deleted() => Err(CleanError::Changed),
             result => result,
         };
@@ -277,7 +280,7 @@ impl PartitionLog {
         match result {
             Ok(run) => state.cleaning.last_run = Some(*run),
             Err(CleanError::Changed) => {}
-            // Reading beside a truncation finds anything.
+            // A read that races with a truncation or deletion can fail with any error.
             Err(_) if state.changes.generation != generation || state.gate == Gate::Deleted => {}
             Err(CleanError::File(error)) if error.is_full() => {}
             Err(error @ (CleanError::File(_) | CleanError::Corrupt(_))) => {
@@ -290,14 +293,14 @@ impl PartitionLog {
         }
     }
 
-    /// The run under way has so many bytes still to read.
+    /// Records that the current run has `bytes` left to read.
     fn has_to_read(&self, bytes: u64) {
         if let Some(running) = &mut self.lock().cleaning.running {
             running.total_bytes = running.read_bytes + bytes;
         }
     }
 
-    /// Counts what the run under way read and wrote, and waits as long as that should have taken.
+    /// Counts the bytes that the current run has read and written, and waits as long as the I/O rate limit requires.
     async fn spend(&self, pace: &mut Pace, read: u64, written: u64) -> Result<(), CleanError> {
         self.note_read(read);
         pace.spend(read, written).await
@@ -310,7 +313,7 @@ impl PartitionLog {
         }
     }
 
-    /// While the clock is not trusted the time is 0, at which nothing is old.
+    /// The current time, or 0 while the clock is not trusted, so that no record counts as old.
     fn now_ms(&self) -> i64 {
         let now = self.shared.env.clock.trusted_wall();
         now.map_or(0, Timestamp::as_millis)
@@ -318,7 +321,8 @@ impl PartitionLog {
 
     fn plan(&self, stable: Offset, standing: ReplicaStanding) -> Option<Plan> {
         let now = self.now_ms();
-        // A delete horizon is stored, so it counts from the present also then.
+        // A delete horizon is stored in its batch, so it must count from the real time even while the clock is not
+        // trusted and `now` is 0.
         let horizon_delay = match now {
             0 => self.shared.env.clock.latest_wall().as_millis(),
             _ => 0,
@@ -349,7 +353,8 @@ impl PartitionLog {
                 .segment_of(segment.base)
                 .and_then(|at| state.required_end(at)),
         };
-        // No other history can end where the very first epoch begins.
+        // The start of epoch 0 need not be preserved, because no earlier epoch ends there at which a replica could
+        // diverge.
         let later_epochs = state
             .epochs
             .entries()
@@ -432,7 +437,7 @@ impl PartitionLog {
                 .collect()
         };
         let all_bytes = plan.dirty.dirty_bytes + plan.dirty.clean_bytes;
-        // The dirty part for its keys, then everything to rewrite it.
+        // The run reads the dirty part for its keys, and then all closed segments to rewrite them.
         self.has_to_read(plan.dirty.dirty_bytes + all_bytes);
         let aborted = self.find_aborted(plan).await?;
         let secret = [rng.next_u64(), rng.next_u64()];
@@ -477,7 +482,7 @@ impl PartitionLog {
         }
     }
 
-    /// Rewrites a group and puts it in place; the filter, and the bytes there now.
+    /// Rewrites a group of segments and swaps the result in. Returns the filter and the group's new size.
     async fn rewrite(
         self: &Arc<Self>,
         plan: &Plan,
@@ -546,11 +551,12 @@ impl PartitionLog {
         Ok((filter, bytes))
     }
 
-    /// The old segments go only when the new one is there, so it must not take what others need.
+    /// Fails if free disk space is below the reserve. The old segments are deleted only after the new one is complete,
+    /// so a rewrite must not use up the space that other writes need.
     pub(super) fn check_room(&self) -> Result<(), CleanError> {
         let least = self.shared.options.cleaner_free_bytes_min;
         let space = self.shared.env.disk.space(&self.dir);
-        // A filesystem that does not tell is tried.
+        // A filesystem that does not report its free space is assumed to have enough.
         if space.is_ok_and(|space| space.available < least) {
             let full = std::io::ErrorKind::StorageFull.into();
             return Err(FileError::new("rewrite a segment of", &self.dir, full).into());
@@ -573,7 +579,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// A failed sync ends the process, unless a deletion or a rebuild has taken the directory away.
+    /// Ends the process after a failed sync, unless a deletion or a rebuild has moved the directory away.
     pub(super) async fn fatal(&self, error: FileError) -> Result<(), CleanError> {
         let is_missing = error.source.kind() == std::io::ErrorKind::NotFound;
         if self.is_deleted() || (is_missing && self.lock().changes.lowest_cut.is_some()) {
@@ -583,7 +589,7 @@ impl PartitionLog {
         exit.fatal(ExitCode::Storage, &error.to_string()).await
     }
 
-    /// What stays behind is removed by the next pass or start.
+    /// Deletes an abandoned rewritten segment. Files that cannot be deleted are removed by the next pass or start.
     fn discard(&self, mut cleaned: Segment) {
         cleaned.dirty = false;
         cleaned.close_if_clean(&self.shared);
@@ -597,7 +603,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Everything below `upto` is clean now: says so durably.
+    /// Durably records that the log is clean below `upto`.
     async fn note_cleaned(&self, upto: Offset) -> Result<(), CleanError> {
         let _alone = self.rewriting.lock().await;
         let temporary = format!("{CLEANED_FILE}.tmp");
@@ -608,7 +614,8 @@ impl PartitionLog {
         }
         {
             let mut state = self.lock();
-            // A directory of this name may be another topic's, and what was truncated is not clean.
+            // After a deletion, the directory may belong to another topic. After a truncation, the offsets below `upto`
+            // may no longer be clean.
             if state.gate == Gate::Deleted
                 || state.journal.pending.is_some()
                 || state.changes.lowest_cut.is_some()
@@ -626,9 +633,9 @@ impl PartitionLog {
         }
     }
 
-    /// Has the next compaction read the keys from `from` on again, also after a crash.
+    /// Durably lowers the cleaner offset to `from`, so that the next compaction reads the keys from there again.
     pub(super) async fn mark_dirty_from(&self, from: Offset) -> Result<(), CleanError> {
-        // The removal offset cannot be raised again until that compaction has ended.
+        // The removal offset is stored first, because it cannot be raised again until the next compaction has ended.
         self.store_removal().await?;
         {
             let mut state = self.lock();
@@ -643,7 +650,7 @@ impl PartitionLog {
         }
     }
 
-    /// The log ends at `to` now, or begins anew there.
+    /// Updates the compaction state after the log was truncated to `to`, or reset to start there.
     pub(super) fn cut_cleaned(&self, state: &mut State, to: Offset) -> Result<(), FileError> {
         state.changes.lowest_cut =
             Some(state.changes.lowest_cut.map_or(to, |lowest| lowest.min(to)));
@@ -656,13 +663,14 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// After a stop: reads the cleaner offset and the removal offset.
+    /// Reads the cleaner offset and the removal offset at startup.
     pub(super) fn load_cleaned(&self, state: &mut State, cut: Offset) -> Result<(), FileError> {
         self.load_cleaner_offset(state, cut)?;
         self.load_removal(state)
     }
 
-    /// An offset beyond `cut` is ignored: it refers to records that a truncation has removed.
+    /// Reads the cleaner offset. An offset beyond `cut` is ignored, because it refers to records that a truncation has
+    /// removed.
     fn load_cleaner_offset(&self, state: &mut State, cut: Offset) -> Result<(), FileError> {
         let path = self.dir.join(CLEANED_FILE);
         let disk = &*self.shared.env.disk;
@@ -695,7 +703,7 @@ fn encode_cleaned(offset: Offset) -> String {
     format!("{text}{:08x}\n", checksum(text.as_bytes()))
 }
 
-/// Reads a `cleaner-offset` file; `None` if it is not one. Earlier releases wrote no checksum.
+/// Parses a `cleaner-offset` file. Returns `None` if it is malformed. Files from earlier releases have no checksum.
 pub(crate) fn decode_cleaned(bytes: &[u8]) -> Option<Offset> {
     let text = std::str::from_utf8(bytes).ok()?;
     let (offset, rest) = text.strip_prefix("0\n")?.split_once('\n')?;
@@ -704,12 +712,12 @@ pub(crate) fn decode_cleaned(bytes: &[u8]) -> Option<Offset> {
 }
 
 impl State {
-    /// Whether the next compaction would take the record at `offset` for clean.
+    /// Whether the next compaction would treat the record at `offset` as clean.
     pub(super) fn is_compacted_beyond(&self, offset: Offset) -> bool {
         self.config.cleanup_compact && self.cleaned > offset
     }
 
-    /// The closed segments.
+    /// Summarizes the closed segments for planning a compaction.
     fn facts(&self) -> Vec<Facts> {
         let pairs = self.segments.iter().zip(self.segments.iter().skip(1));
         pairs

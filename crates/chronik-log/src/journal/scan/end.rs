@@ -1,7 +1,8 @@
-//! Tells a journal that has lost its end from one whose last write was torn (I13).
+//! Distinguishes a journal that has lost synced frames at its end from one whose last write was torn (I13).
 //!
-//! The evidence is the sync mark, the size of the newest file, and the frames of files without a valid header.
-//! Absent: frames of the last second that were overwritten look torn. The replicas' log ends decide then.
+//! The evidence is the sync mark, the size of the newest file, and the frames of files without a valid header. Absent:
+//! detecting that frames from the last second were overwritten, which looks like a torn write. In that case the
+//! replicas' log end offsets decide.
 
 use chronik_io::fs::read_up_to;
 
@@ -12,7 +13,8 @@ use crate::journal::frame::{FRAME_ALIGN, FRAME_HEADER_BYTES, FrameHeader, frame_
 use crate::journal::mark::JournalMark;
 
 impl Scanned {
-    /// What shows that synced frames are missing behind `end`, the position after the last valid one.
+    /// Describes the evidence, if synced frames are missing after `end`, which is the position after the last valid
+    /// frame.
     pub(super) fn find_lost_end(
         &self,
         end: u64,
@@ -63,8 +65,9 @@ pub(super) fn sequence_of_frames(file: &JournalFile) -> Result<Option<u64>, File
     Ok(valid_frame(file, FRAMES_AT, 0)?.map(|frame| frame.file_sequence))
 }
 
-/// The sequence of a file above `newest`, if one of its frames was written after the sync of its header. An
-/// interrupted switch or recovery leaves frames without a header too, but no such frame.
+/// Returns the file's sequence if it is above `newest` and one of the file's frames was written after its header was
+/// synced. An interrupted switch or recovery also leaves frames without a header, but none that was written after such
+/// a sync.
 pub(crate) fn synced_sequence(file: &JournalFile, newest: u64) -> Result<Option<u64>, FileError> {
     let (mut at, mut first) = (FRAMES_AT, None);
     while let Some(frame) = valid_frame(file, at, newest)? {
@@ -76,7 +79,7 @@ pub(crate) fn synced_sequence(file: &JournalFile, newest: u64) -> Result<Option<
     Ok(None)
 }
 
-/// The frame at a position, if its checksum fits and its file sequence is greater than `above`.
+/// The frame at a position, if its checksum matches and its file sequence is greater than `above`.
 fn valid_frame(file: &JournalFile, at: u64, above: u64) -> Result<Option<FrameHeader>, FileError> {
     let is_wanted = |frame: &FrameHeader| {
         frame.file_sequence > above && at + frame_bytes(frame.payload_bytes) <= file.bytes
