@@ -22,7 +22,7 @@ use crate::confirm::yes_flag;
 use crate::{failure, guard};
 use selection::Selection;
 
-/// A revocation does not wait longer for a node that is down.
+/// How long `acl remove` waits for a broker's settings, so that a node that is down does not block a revocation.
 const SETTINGS_WAIT: Duration = Duration::from_secs(3);
 
 const EXAMPLES: &str = "\
@@ -73,7 +73,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     }
 }
 
-/// Reads `TYPE:NAME`; a name without a colon is a user's.
+/// Parses `TYPE:NAME`. A name without a colon is a user name.
 pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
     let principal = Principal::parse(text).unwrap_or_else(|| Principal::user(text));
     let (kind, name) = (principal.principal_type(), principal.name());
@@ -82,7 +82,7 @@ pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
         .find(|known| known.eq_ignore_ascii_case(kind))
     {
         _ if kind.is_empty() || name.is_empty() => Err("expected User:NAME".to_owned()),
-        // The ACL would be stored, and match no client.
+        // A broker would store an ACL with this type, but the ACL would match no client.
         Some(known) if known != kind => {
             Err(format!("the type is case-sensitive: write {known}:{name}"))
         }
@@ -90,7 +90,8 @@ pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
     }
 }
 
-/// Makes a change. If the node finds that it locks this user out, asks or warns, and then insists.
+/// Submits an ACL change. If the node rejects it because it would lock this user out, warns or asks for a confirmation,
+/// and then resubmits it with that check disabled.
 async fn submit(
     args: &ArgMatches,
     client: &Client,
@@ -141,7 +142,7 @@ async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {
     let client = cluster::connect(args).await?;
     let mut acls = fetch(&client).await?;
     let stored = acls.clone();
-    // A role's DENY ACLs stay while another grant has them too.
+    // The DENY ACLs of a role are removed too, unless a remaining grant also needs them.
     let [going, staying] = [true, false].map(|is_named| {
         let grants = stored.iter().filter(|acl| selection.names(acl) == is_named);
         Vec::from_iter(grants.flat_map(|acl| selection.exceptions(acl)))

@@ -75,7 +75,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     })
 }
 
-/// A user without Describe on the cluster gets the findings of its groups.
+/// Fetches the findings. A user without Describe on the cluster gets only the findings about its own groups.
 async fn findings(client: &Client) -> Result<(Vec<Finding>, Reported), Failure> {
     let (findings, reported) = match Box::pin(Overview::take(client, &[], cluster::words)).await {
         Ok(overview) => (Health::of(&overview).findings, overview.reported),
@@ -239,7 +239,7 @@ async fn mute(args: &ArgMatches, client: &Client, duration_ms: i64) -> Outcome {
             },
             Unavailable::default(),
         );
-        // The other nodes copy it when they return.
+        // One responding node is enough, because the other nodes copy the change when they come back.
         if client
             .alter_alerts(&change, &mut unavailable)
             .await
@@ -268,7 +268,7 @@ async fn mute(args: &ArgMatches, client: &Client, duration_ms: i64) -> Outcome {
     )
 }
 
-/// As the arguments of `unmute`.
+/// Formats a mute's code and subject as arguments for `unmute`.
 fn selection(mute: &Mute) -> String {
     mute.subject.iter().fold(mute.code.clone(), |code, name| {
         format!("{code} {}", shell_word(printable(name)))

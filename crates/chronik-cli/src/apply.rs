@@ -145,7 +145,8 @@ async fn apply(args: &ArgMatches) -> Outcome {
     Ok(())
 }
 
-/// Otherwise a node with the same files would take their changes for new at its next start.
+/// Records the applied files in the cluster. Otherwise a node with the same files would treat their changes as new at
+/// its next start.
 async fn record(client: &Client, spec: &Spec) {
     let recorded = async {
         match client.applied_files_salt().await? {
@@ -174,7 +175,7 @@ async fn diff(args: &ArgMatches) -> Outcome {
         plan.notes.extend(missing_passwords);
         Ok(plan)
     };
-    // As with diff(1), a script can tell drift from an error.
+    // As with diff(1), an error exits with code 2, so that a script can distinguish it from drift (code 1).
     let plan = compare
         .await
         .map_err(|failed: Failure| usage(failed.message))?;
@@ -229,7 +230,7 @@ async fn export(args: &ArgMatches) -> Outcome {
     output::result(args, &export.document, &export.to_yaml())
 }
 
-/// Also returns the passwords that could not be read.
+/// Reads the files and their passwords. Also returns a message for each password that could not be read.
 fn read_files(args: &ArgMatches) -> Result<(Spec, Vec<String>), Failure> {
     let mut spec = files::read(args.get_many::<PathBuf>("file").into_iter().flatten())?;
     let missing = files::load_passwords(&mut spec, args.get_one("password-dir"))?;
@@ -271,7 +272,7 @@ async fn caller(args: &ArgMatches, client: &Client) -> Caller {
         _ => None,
     };
     let anonymous = (security.sasl.is_none() && security.tls.is_none()).then(Principal::anonymous);
-    // `diff` has neither option.
+    // The options are read with `try_get_one`, because `diff` has neither `--caller` nor `--super-user`.
     let principal = user
         .clone()
         .or(anonymous)
@@ -347,7 +348,8 @@ fn conclude(args: &ArgMatches, plan: &Plan, changes: &[Summary], applied: bool, 
     }
 }
 
-/// A closed pipe must not end the command with 0, which says that the cluster matches the files.
+/// Prints, and only warns if that fails. A closed pipe must not end the command with exit code 0, which would mean that
+/// the cluster matches the files.
 fn print(write: impl FnOnce(&mut Output) -> Outcome) {
     let mut out = Output::with_clean_up();
     if let Err(failed) = write(&mut out).and_then(|()| out.flush()) {

@@ -26,7 +26,7 @@ pub(crate) fn value<T: Clone + Send + Sync + 'static>(args: &ArgMatches, name: &
         .expect("clap has a default")
 }
 
-/// A duration of at most a week, which may be a plain `0`.
+/// Parses a duration of at most a week. A plain `0` needs no unit.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     match text {
         "0" => Ok(Duration::ZERO),

@@ -84,7 +84,7 @@ pub(crate) fn run(args: &ArgMatches, version: &str) -> Outcome {
     if let Some(notice) = crate::UNOPTIMISED {
         eprintln!("chronik: warning: {notice}");
     }
-    // With the lower limit, a connection that cannot be opened reports its own error.
+    // A failure to raise the limit is ignored, because a connection that cannot be opened reports its own error.
     let _ = os::raise_open_files();
     os::keep_free_memory();
     cluster::run(async {
@@ -107,7 +107,7 @@ pub(crate) fn run(args: &ArgMatches, version: &str) -> Outcome {
     })
 }
 
-/// Checks the options of `failover`; returns the time of its fault.
+/// Checks the options of `failover`, and returns the time from the end of the warm-up to the fault.
 fn fault_after(args: &ArgMatches) -> Result<Duration, Failure> {
     let mut naming_a_cluster = ["bootstrap", "profile", "command-config"].into_iter();
     if !args.contains_id("command")
@@ -133,7 +133,7 @@ async fn on_cluster(
     options: &Options,
     fault_after: Option<Duration>,
 ) -> Result<Report, Failure> {
-    // Ctrl-C at the password prompt must still end the process.
+    // The signal handlers are installed after the password prompt, so that Ctrl-C at the prompt still ends the process.
     let target = cluster::target(args)?;
     let signals = &Signals::install()?;
     let client = signals
@@ -146,7 +146,7 @@ async fn on_cluster(
     load_test::with_topic(args, &client, &topic, signals, work).await
 }
 
-/// The topic is removed with the cluster.
+/// Runs the workload on a temporary local cluster. The topic needs no deletion, because it is removed with the cluster.
 async fn on_local_cluster(
     args: &ArgMatches,
     options: &Options,

@@ -1,4 +1,4 @@
-//! `chronik client list`: who writes and reads, also clients that have left.
+//! `chronik client list`: lists the clients that produce and consume, including clients that have disconnected.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ async fn list(args: &ArgMatches) -> Outcome {
     output::result(args, &list, &text(&list, &list.items))
 }
 
-/// The clients of one topic, with only its bytes.
+/// Returns the clients that use one topic, with their traffic limited to that topic.
 pub(crate) fn of_topic(list: &ClientList, topic: &str) -> Vec<ClientUse> {
     let only = |all: &BTreeMap<String, Amount>| {
         BTreeMap::from_iter(all.get(topic).map(|amount| (topic.to_owned(), *amount)))
@@ -72,7 +72,7 @@ pub(crate) fn of_topic(list: &ClientList, topic: &str) -> Vec<ClientUse> {
         .collect()
 }
 
-/// A table of some of the list's clients, below a line that says how complete it is.
+/// Formats `clients` as a table, below a line that says how complete `list` is.
 pub(crate) fn text(list: &ClientList, clients: &[ClientUse]) -> String {
     let whose = if list.only_own {
         "clients of this user (others need Describe on the cluster)"

@@ -1,5 +1,5 @@
-//! `chronik cluster`, and what all commands that talk to a cluster share: `--bootstrap`, connecting,
-//! and errors in words that say what to do.
+//! `chronik cluster`, and the code shared by all commands that connect to a cluster: `--bootstrap`, connecting, and
+//! error messages with advice.
 //!
 //! Absent: any retry beyond the client's own.
 
@@ -65,11 +65,11 @@ pub(crate) fn run_command(args: &ArgMatches) -> Outcome {
     }
 }
 
-/// Where a command looks for the cluster if nothing names it.
+/// The address that a command connects to if none is given.
 pub(crate) const DEFAULT_ADDRESS: &str = address::DEFAULT;
 
-/// The option that says where the cluster is, for commands about what is in it. The default is where a
-/// node listens that was told nothing.
+/// The `--bootstrap` option for commands that work on a cluster's contents. It defaults to the address on which an
+/// unconfigured node listens.
 pub(crate) fn bootstrap() -> Arg {
     address::bootstrap().default_value(address::DEFAULT)
 }
@@ -89,7 +89,8 @@ pub(crate) fn run(command: impl Future<Output = Outcome>) -> Outcome {
     run_erased(std::pin::pin!(command))
 }
 
-/// Not generic: tokio compiles each type of future that it blocks on three times.
+/// This function is not generic, to save compile time: tokio's `block_on` is compiled three times for each type of
+/// future.
 fn run_erased(command: std::pin::Pin<&mut dyn Future<Output = Outcome>>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -101,12 +102,13 @@ fn run_erased(command: std::pin::Pin<&mut dyn Future<Output = Outcome>>) -> Outc
             )
         })?;
     let outcome = runtime.block_on(command);
-    // A thread may still wait for standard input.
+    // The runtime is stopped explicitly, because one of its threads may still be blocked on standard input.
     chronik_io::thread::stop_runtime(runtime);
     outcome
 }
 
-/// The cluster of `--bootstrap` and the other connection options. It may prompt for a password.
+/// Resolves the cluster to connect to from `--bootstrap` and the other connection options. This may prompt for a
+/// password.
 pub(crate) fn target(args: &ArgMatches) -> Result<Target, Failure> {
     Target::resolve(args, || Ok(address::named(args)))
 }
@@ -124,7 +126,7 @@ pub(crate) async fn connect_within(target: &Target, limit: Duration) -> Result<C
     };
     let connection = &mut options.connection;
     connection.request_timeout = connection.request_timeout.min(limit);
-    // An address that does not respond leaves time for the next.
+    // Connecting gets only half of the limit, so that an unresponsive address leaves time to try the next one.
     connection.connect_timeout = connection.connect_timeout.min(limit / 2);
     connect_to(target, options).await
 }
@@ -135,8 +137,8 @@ pub(crate) async fn connect_to(target: &Target, options: ClientOptions) -> Resul
     connected.map_err(|error| explain_at(&target.addresses, &error))
 }
 
-/// As [`explain`], for a question that any of the addresses may answer: if none can be reached, all are
-/// named.
+/// Like [`explain`], for a request that any of `addresses` could serve. If none is reachable, the message lists them
+/// all.
 fn explain_at(addresses: &[String], error: &ClientError) -> Failure {
     Failure::new(ExitCode::Failure, words_at(addresses, error))
 }
@@ -151,16 +153,17 @@ fn words_at(addresses: &[String], error: &ClientError) -> String {
     }
 }
 
-/// An error as one line that says what to do.
+/// Turns an error into a failure with a one-line message that says what to do.
 pub(crate) fn explain(error: ClientError) -> Failure {
     Failure::new(ExitCode::Failure, words(&error))
 }
 
-/// As [`explain`], for commands about topics that there are: one that is missing was mistyped.
+/// Like [`explain`], for commands that work on existing topics. A missing topic is treated as a typo, so the message
+/// suggests a similar name.
 pub(crate) async fn explain_existing(client: &Client, error: &ClientError) -> Failure {
     let text = match missing_topic(error) {
         Some(topic) => {
-            // The advice is as good without a name.
+            // If the topics cannot be listed, the message is still useful without a suggestion.
             let known = client.all_topics().await.unwrap_or_default();
             mistyped(topic, known.keys().map(String::as_str))
         }
@@ -169,7 +172,7 @@ pub(crate) async fn explain_existing(client: &Client, error: &ClientError) -> Fa
     Failure::new(ExitCode::Failure, text)
 }
 
-/// Names the nodes that a result lacks. It is a failure if none has responded.
+/// Warns about each node that is missing from a result. Fails if no node has responded.
 pub(crate) fn note_unavailable(unavailable: &Unavailable, has_response: bool) -> Outcome {
     let reasons: Vec<_> = unavailable
         .reasons()
@@ -187,7 +190,8 @@ pub(crate) fn note_unavailable(unavailable: &Unavailable, has_response: bool) ->
     Ok(())
 }
 
-/// For an empty list: a broker silently leaves out what the principal may not describe.
+/// Notes that a list may be empty or incomplete, because a broker silently omits resources that the principal may not
+/// describe.
 pub(crate) fn note_hidden(client: &Client) {
     let security = &client.options().connection.security;
     if security.tls.is_some() || security.sasl.is_some() {
@@ -203,7 +207,7 @@ fn mistyped<'a>(topic: &str, known: impl Iterator<Item = &'a str>) -> String {
     format!("topic {topic} does not exist: {advice}`chronik topic list` lists the topics")
 }
 
-/// The topic that is missing, if that is the error.
+/// Returns the topic's name if the error is about an unknown topic.
 fn missing_topic(error: &ClientError) -> Option<&str> {
     match error.root() {
         ClientError::UnknownTopic(topic) => Some(topic),
@@ -216,7 +220,7 @@ fn missing_topic(error: &ClientError) -> Option<&str> {
     }
 }
 
-/// As [`explain`], the words alone.
+/// Returns the message of [`explain`] as a string.
 pub(crate) fn words(error: &ClientError) -> String {
     if let Some(text) = advice::explain(error) {
         return text;
@@ -241,7 +245,7 @@ pub(crate) fn words(error: &ClientError) -> String {
         ClientError::Refused { subject, code, .. } if *code == ErrorCode::TopicAlreadyExists => {
             format!("topic {subject} already exists; pass --if-not-exists to ignore this")
         }
-        // The server's own words say what is wrong with what was asked for.
+        // The server's own message explains best what is wrong with the request.
         ClientError::Refused {
             code,
             message: Some(message),

@@ -1,15 +1,15 @@
 //! Share groups (KIP-932): queues, whose members acquire and acknowledge single records.
 //!
-//! The leader of a partition runs its [`Delivery`], and stores snapshots of it with the group's
-//! coordinator ([`ShareGroup`]). Each load of a snapshot gives the state a new [`ShareOwner`], and the
-//! coordinator refuses the writes of all earlier ones.
+//! The leader of a partition runs the partition's [`Delivery`], and stores snapshots of it in the group coordinator
+//! ([`ShareGroup`]). Each load of a snapshot gives the state a new [`ShareOwner`], and the coordinator rejects writes
+//! from all earlier owners.
 //!
-//! Keeps I16: a leader responds to an acknowledgement or with acquired records only after a snapshot that
-//! it took afterwards is committed. So a replaced leader delivers nothing, and its successor knows every
-//! record that a client was told is accepted.
+//! Keeps I16: after an acknowledgement or an acquisition, the leader takes a snapshot and responds only once that
+//! snapshot is committed. So a replaced leader cannot deliver records, and the new leader knows of every
+//! acknowledgement that was confirmed to a client.
 //!
-//! A partition that is added to a topic which the group reads starts at offset 0, so that no record is
-//! skipped. The others get their state with their first fetch, and follow `share.auto.offset.reset`.
+//! A partition that is added to a topic that the group already reads starts at offset 0, so that no record is skipped.
+//! Other partitions get their state on the first fetch, and follow `share.auto.offset.reset`.
 
 mod delivery;
 mod member_record;
@@ -44,7 +44,8 @@ use crate::group::shared::Shared;
 pub(crate) struct Stored {
     snapshot: ShareSnapshot,
     written_at: Timestamp,
-    /// The partition count of the topic when the group got its first state of it. `None` before level 9.
+    /// The topic's partition count when the group first stored state for that topic. `None` below level 9 of
+    /// `chronik.version`.
     initial_partitions: Option<i32>,
 }
 
@@ -120,7 +121,7 @@ impl ShareGroup {
         states.chain(self.members.tombstones()).collect()
     }
 
-    /// Decides an operation of a partition's leader, and gathers its record.
+    /// Handles a load or write from a partition's leader, and collects the resulting record.
     pub(crate) fn operate(
         &self,
         shared: &mut Shared,
@@ -169,7 +170,8 @@ impl ShareGroup {
                 Ok(Some(loaded))
             }
             (ShareOperation::Write(snapshot), Some(stored)) if snapshot.owner == stored.owner => {
-                // Otherwise a later snapshot has overtaken it, and contains its changes.
+                // A snapshot that arrives after a later one is skipped, because the later snapshot contains its
+                // changes.
                 if snapshot.sequence.wrapping_sub(stored.sequence) > 0 {
                     self.store(shared, now, partition, snapshot);
                 }
@@ -180,7 +182,7 @@ impl ShareGroup {
         }
     }
 
-    /// Gathers the record that makes `start` the next offset to deliver.
+    /// Collects the record that makes `start` the next offset to deliver.
     pub(crate) fn reset(&self, shared: &mut Shared, now: Now, partition: Partition, start: Offset) {
         let stored = self.states.get(&partition).map(|it| it.snapshot.owner);
         // The leader epoch stays, so that a replaced leader cannot become the owner.
@@ -189,7 +191,7 @@ impl ShareGroup {
         self.store(shared, now, partition, ShareSnapshot::at(owner, start));
     }
 
-    /// Gathers the tombstones of all states of these topics, and returns what they were.
+    /// Collects tombstones for all partition states of these topics, and returns the deleted offsets.
     pub(crate) fn delete(&self, shared: &mut Shared, topics: &[TopicId]) -> Vec<ShareOffset> {
         let deleted = self
             .stored_offsets()
@@ -206,7 +208,7 @@ impl ShareGroup {
         let own = self.states.get(&partition);
         let known = own.and_then(|it| it.initial_partitions);
         let known = known.or_else(|| self.initial_partitions(shared, partition.topic));
-        // The leader may know of more partitions than this node.
+        // The partition leader may have newer metadata, with more partitions than this node knows of.
         let current =
             || partition_count(shared, partition.topic).max(partition.index.saturating_add(1));
         let has_level = shared.cluster.has_level(ChronikVersion::ShareState);
@@ -218,18 +220,20 @@ impl ShareGroup {
         shared.record(record::write(&self.id, partition, Some(&value)));
     }
 
-    /// How many partitions a topic had when the group began to read it; `None` if it has not begun.
+    /// Returns the number of partitions that a topic had when the group began to read it, or `None` if the group has
+    /// not read it yet.
     fn initial_partitions(&self, shared: &Shared, topic: TopicId) -> Option<i32> {
         let at = |index| Partition { topic, index };
         let mut states = self.states.range(at(0)..=at(i32::MAX));
         let (last, _) = states.clone().next_back()?;
         let stored = states.find_map(|(_, it)| it.initial_partitions);
-        // The states are older than the level, so the group has had time to fetch from each partition.
+        // States without a count were written before the feature level was enabled, so the group has had time to fetch
+        // from every partition. The highest stored partition then gives the count.
         let has_level = shared.cluster.has_level(ChronikVersion::ShareState);
         stored.or_else(|| has_level.then(|| last.index.saturating_add(1)))
     }
 
-    /// The stored offsets, and those of added partitions from which no member has fetched yet.
+    /// Returns the stored start offsets, plus offset 0 for each added partition that no member has fetched from yet.
     pub(crate) fn offsets(&self, shared: &Shared) -> Vec<ShareOffset> {
         let mut offsets: Vec<_> = self.stored_offsets().collect();
         let mut topics: Vec<_> = offsets.iter().map(|it| it.topic).collect();
@@ -265,8 +269,8 @@ impl ShareGroup {
         written.chain(self.members.empty_since()).max()
     }
 
-    /// The tombstones of the states of deleted topics, or of all states once the group has been empty
-    /// and unchanged for `offsets.retention.minutes`.
+    /// Returns tombstones for the states of deleted topics, or for all states once the group has been empty and
+    /// unchanged for `offsets.retention.minutes`.
     pub(crate) fn expired(&self, shared: &Shared, now: Now) -> Vec<Result<Record, EncodeError>> {
         let last_use = self.last_use();
         let is_old = |at: Timestamp| {
@@ -287,7 +291,7 @@ impl ShareGroup {
     }
 }
 
-/// 0 for a topic that this node does not know.
+/// Returns the topic's partition count, or 0 if this node does not know the topic.
 fn partition_count(shared: &Shared, topic: TopicId) -> i32 {
     let name = shared.cluster.topic_name(topic);
     let count = name.and_then(|name| shared.cluster.topic(name));

@@ -42,22 +42,22 @@ pub(crate) type StreamsGroup = Membership<Streams>;
 pub(crate) type Outcome = membership::Outcome<StreamsOutcome>;
 type Draft<'a> = membership::draft::Draft<'a, Streams>;
 
-/// What a Streams group knows besides its records.
+/// The in-memory state of a Streams group that is not stored in its records.
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
     reports: Reports,
-    /// The layout of the stored topology, with the version of the metadata that it is of.
+    /// The cached layout of the stored topology, with the metadata version that it was computed from.
     layout: Option<(u64, Arc<Layout>)>,
     /// The end of `streams.initial.rebalance.delay.ms`.
     assigns_from: Instant,
-    /// The member that requested the application's shutdown, until all members have stopped.
+    /// The member that requested the application's shutdown. It is cleared once all members have stopped.
     shutdown_by: Option<Str>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct StreamsOutcome {
     pub(crate) heartbeat: Option<(Ticket, StreamsHeartbeat)>,
-    /// Whether it adds the first member.
+    /// Whether the heartbeat adds the group's first member.
     is_first: bool,
 }
 
@@ -173,7 +173,7 @@ impl StreamsGroup {
         outcome
     }
 
-    /// Completes a decision whose records were appended, or were not.
+    /// Completes a decision after the append of its records has succeeded or failed.
     pub(crate) fn finish(
         &mut self,
         shared: &mut Shared,
@@ -209,7 +209,7 @@ impl StreamsGroup {
         topology.is_some_and(|topology| topology.readers.contains_key(topic))
     }
 
-    /// The bytes that its topology, members, assignments and task offsets hold.
+    /// The memory used by the group's topology, members, assignments and task offsets, in bytes.
     pub(crate) const fn weight(&self) -> usize {
         self.state.bytes + self.soft.reports.bytes()
     }

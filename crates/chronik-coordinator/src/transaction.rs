@@ -6,10 +6,9 @@
 //!                     └──── InitProducerId ──── Complete ◄────────────────────────────────────┘ written
 //! ```
 //!
-//! The prepare record decides a transaction: its markers are released only once it is committed, and
-//! every later coordinator sends them again until the log has the complete record (I8).
-//! [`TransactionShard`] holds the state, and [`MarkerQueue`] batches and retries the markers.
-//! Absent: two-phase commit (KIP-939).
+//! The prepare record decides the result of a transaction. The markers are sent only after that record is committed,
+//! and every later coordinator sends them again until the log has the complete record (I8). [`TransactionShard`] holds
+//! the state, and [`MarkerQueue`] batches and retries the markers. Absent: two-phase commit (KIP-939).
 
 mod eviction;
 mod marker_queue;
@@ -35,7 +34,7 @@ pub use shard::{FollowUp, TransactionShard};
 
 use crate::memory::CoordinatorMemory;
 
-/// What the shards of a node share.
+/// The settings and the memory budget that all transaction shards of a node share.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// `transaction.max.timeout.ms`
@@ -48,6 +47,6 @@ pub struct Settings {
     pub id_expiration_check_interval: Duration,
     /// The epoch of a new producer id: 0, except in tests of epoch exhaustion.
     pub first_epoch: ProducerEpoch,
-    /// The budget of all transactional ids and their partitions.
+    /// The memory budget for all transactional ids and their partitions.
     pub memory: Arc<CoordinatorMemory>,
 }

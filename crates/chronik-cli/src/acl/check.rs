@@ -1,4 +1,5 @@
-//! `chronik acl check`: decides an access with the cluster's ACLs and settings, by the node's own rules.
+//! `chronik acl check`: decides whether an operation is allowed, by running the node's authorizer logic on the
+//! cluster's ACLs and settings.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -64,7 +65,8 @@ pub(super) async fn run(args: &ArgMatches, selection: &Selection) -> Outcome {
         {
             notes.push("ACLs for single hosts were not applied; pass --address".to_owned());
         }
-        // They still make their resource one that has ACLs.
+        // ACLs for single hosts are kept but match no address, because they still decide whether their resource has any
+        // ACLs.
         let of_hosts = acls.iter_mut().filter(|acl| acl.host != WILDCARD);
         of_hosts.for_each(|acl| acl.host.clear());
     }
@@ -95,7 +97,7 @@ pub(super) async fn run(args: &ArgMatches, selection: &Selection) -> Outcome {
     }
 }
 
-/// The selected operations, with ALL replaced by those of the resource's type.
+/// Returns the selected operations, with ALL expanded to every operation of the resource's type.
 fn operations(resource: &Selected) -> Vec<AclOperation> {
     match resource.operations.contains(&AclOperation::All) {
         true => resource.resource_type.operations().to_vec(),
@@ -103,7 +105,7 @@ fn operations(resource: &Selected) -> Vec<AclOperation> {
     }
 }
 
-/// The right to create or delete on the cluster covers every topic.
+/// Authorizes an action. Create or Delete on the cluster also allows that operation on every topic.
 fn decide<'a>(config: &AuthorizerConfig, acls: &'a Acls, action: Action<'_>) -> Ruling<'a> {
     let ruling = authorize(config, acls, action);
     let is_covered = action.resource.resource_type == ResourceType::Topic
@@ -119,7 +121,8 @@ fn decide<'a>(config: &AuthorizerConfig, acls: &'a Acls, action: Action<'_>) -> 
     }
 }
 
-/// The settings of one broker, and the names of those that it does not reveal. Kafka hides both.
+/// Reads the authorizer settings of one broker. Also returns the names of the settings that the broker hides; Apache
+/// Kafka hides both `super.users` and `allow.everyone.if.no.acl.found`.
 pub(crate) async fn authorizer_config(client: &Client) -> (AuthorizerConfig, Vec<&'static str>) {
     let broker = client.cluster().brokers.keys().next().copied();
     let target = broker.map_or(ConfigTarget::Cluster, ConfigTarget::Broker);

@@ -8,7 +8,7 @@ use chronik_types::{ChronikVersion, NodeId};
 use crate::cluster;
 use crate::output::node_ids;
 
-/// Why such an ACL matches no client.
+/// Describes the configuration without which the ACL of a `Group:` principal matches no client.
 pub(crate) fn requirement() -> String {
     format!(
         "groups need {GROUPS_CLAIM} and level {} of {}; only a single sign-on has groups without that setting",
@@ -17,7 +17,8 @@ pub(crate) fn requirement() -> String {
     )
 }
 
-/// The running nodes on which no client is in a group, or a listener ignores the groups of its tokens.
+/// Returns the running nodes that do not apply group ACLs, because no client on them has groups or because a listener
+/// ignores the groups in its tokens.
 pub(crate) async fn nodes_without(client: &Client) -> Result<Vec<NodeId>, ClientError> {
     let level = client.finalised_level(ChronikVersion::NAME).await?;
     let has_level = level >= ChronikVersion::GroupAcls as i16;
@@ -30,7 +31,7 @@ pub(crate) async fn nodes_without(client: &Client) -> Result<Vec<NodeId>, Client
         } else {
             Vec::new()
         };
-        // The name may have a listener's prefix.
+        // The setting's name may have a listener prefix.
         let is_set = |name: &str| {
             entries.iter().any(|entry| {
                 entry.name.ends_with(name)
@@ -50,7 +51,7 @@ pub(crate) async fn nodes_without(client: &Client) -> Result<Vec<NodeId>, Client
     Ok(nodes)
 }
 
-/// `None` if every running node applies them.
+/// Returns a warning about the nodes that do not apply group ACLs, or `None` if every running node applies them.
 pub(crate) async fn warning(client: &Client) -> Option<String> {
     match nodes_without(client).await {
         Ok(nodes) if nodes.is_empty() => None,

@@ -1,4 +1,4 @@
-//! The principals, resources and operations that the options of `chronik acl` name.
+//! The principals, resources and operations that the options of `chronik acl` select.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -61,7 +61,7 @@ pub(super) fn with_options(command: Command) -> Command {
         .group(group("operations").args(["operation", "producer", "consumer", "role"]))
 }
 
-/// The further options that describe an ACL.
+/// The remaining options of an ACL: its pattern type, permission and hosts.
 pub(super) fn rule_options() -> [Arg; 3] {
     [
         flag("prefixed", "The resource names are prefixes"),
@@ -92,7 +92,8 @@ fn flag_values(operations: &[AclOperation]) -> String {
     names.join(", ").to_lowercase().replace('_', "-")
 }
 
-/// A broker would store a host name, and match no client with it.
+/// Accepts an IP address, a CIDR network or `*`. Host names are rejected, because a broker would store such an ACL but
+/// never match a client with it.
 fn parse_host(text: &str) -> Result<String, String> {
     let (address, prefix) = text.split_once('/').unwrap_or((text, "0"));
     let is_valid = match (address.parse::<IpAddr>(), prefix.parse::<u8>()) {
@@ -105,7 +106,7 @@ fn parse_host(text: &str) -> Result<String, String> {
     }
 }
 
-/// An empty list stands for any value.
+/// The values selected on the command line. An empty list matches any value.
 pub(super) struct Selection {
     pub(super) principals: Vec<Principal>,
     pub(super) resources: Vec<Selected>,
@@ -222,7 +223,7 @@ impl Selection {
             .unwrap_or_default()
     }
 
-    /// Refuses a selection that covers all ACLs.
+    /// Rejects a selection that names neither a principal nor a resource, because it would cover all ACLs.
     pub(super) fn check_is_narrow(&self) -> Outcome {
         match self.principals.is_empty() && self.resources.is_empty() {
             true => Err(usage(
@@ -232,7 +233,7 @@ impl Selection {
         }
     }
 
-    /// Whether the options name this ACL, as those of `acl add` would.
+    /// Whether the options match this ACL exactly, as if `acl add` had created it with the same options.
     pub(super) fn names(&self, acl: &Acl) -> bool {
         self.has_resource(acl, PatternFilter::Exactly(self.pattern(acl.resource_type)))
             && (!self.is_prefixed || acl.pattern_type == self.pattern(acl.resource_type))
@@ -241,7 +242,7 @@ impl Selection {
             && self.permission == acl.permission
     }
 
-    /// Whether this ACL applies to the principals and resources, also by a wildcard or a prefix.
+    /// Whether this ACL applies to the selected principals and resources, including through a wildcard or a prefix.
     pub(super) fn is_affected_by(&self, acl: &Acl) -> bool {
         self.has_resource(acl, PatternFilter::Match)
             && (self.has_principal(acl)
@@ -285,14 +286,14 @@ fn role(args: &ArgMatches) -> Option<Role> {
         .find_map(|(name, role)| (name == wanted).then_some(role))
 }
 
-/// The values of an option, which not every subcommand has.
+/// Returns the values of an option, or an empty list if the subcommand does not have that option.
 fn many<T: Clone + Send + Sync + 'static>(args: &ArgMatches, name: &str) -> Vec<T> {
     let values = args.try_get_many::<T>(name).ok().flatten();
     values.into_iter().flatten().cloned().collect()
 }
 
-/// The operations that the options give for the resources of one flag. The shortcuts are those of
-/// `kafka-acls.sh`.
+/// Returns the operations that the options select for the resources of one flag. `--producer` and `--consumer` expand
+/// as in `kafka-acls.sh`.
 fn operations_on(
     resource_type: ResourceType,
     option: &str,

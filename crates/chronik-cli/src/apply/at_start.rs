@@ -1,4 +1,4 @@
-//! `chronik start --apply`: a client inside the node applies what has changed in the files (decision 0061).
+//! `chronik start --apply`: a client inside the node applies the changes in the files (decision 0061).
 //!
 //! A node cannot prompt an operator, so it refuses the whole plan if any change needs a confirmation.
 
@@ -24,29 +24,29 @@ use chronik_types::NodeId;
 use super::{checked_plan, explain, files};
 use crate::Failure;
 
-/// How long a failure that may pass is retried.
+/// How long a transient failure is retried.
 const PATIENCE: Duration = Duration::from_secs(600);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
-/// Between two looks at the metadata, while the files wait for an upgrade or a restore.
+/// The interval at which the metadata is polled while applying the files waits for an upgrade or a restore.
 const WAIT_PAUSE: Duration = Duration::from_secs(1);
 const STORE_WAIT_MAX: Duration = Duration::from_secs(20);
 const RECHECK_PAUSE_MIN: Duration = Duration::from_secs(5);
 
 /// The node that applies the files, with the rights of a super user.
 pub trait OwnNode: Send + Sync {
-    /// Has a node serve a Kafka request. The error is the reason why there is no response.
+    /// Sends a Kafka request to a node. The error explains why there is no response.
     fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
     /// The built-in schema registry, if it is in use.
     fn registry(&self) -> Option<Registry>;
-    /// Whether a user's credential has this password. `mechanism` is Kafka's number.
+    /// Whether a user's credential has this password. `mechanism` is Kafka's code for the SCRAM mechanism.
     fn has_password(&self, user: &str, mechanism: i8, password: &str) -> BoxFuture<'static, bool>;
-    /// The metadata with every committed change; `None` if no controller confirms that.
+    /// Returns metadata that includes every committed change, or `None` if no controller can confirm that.
     fn current_image(&self) -> BoxFuture<'_, Option<Arc<MetadataImage>>>;
 
     /// The metadata of the other clusters that have a backup in the node's store.
     fn other_backups(&self) -> BoxFuture<'_, Result<Vec<MetadataImage>, String>>;
 
-    /// Logs what the files wait for, and lets the node become ready without them.
+    /// Logs why applying the files is postponed, and lets the node become ready in the meantime.
     fn postpone(&self, cause: &str);
 
     /// Logs a change that was made, or a note.
@@ -59,21 +59,21 @@ pub trait OwnNode: Send + Sync {
 pub struct StartupFiles {
     path: PathBuf,
     development: Option<DevelopmentNode>,
-    /// As read before the start, or why they are invalid.
+    /// The contents of the files as read before the node started, or the reason why they are invalid.
     spec: Result<Spec, String>,
     node_id: NodeId,
     has_open_access: bool,
     has_data: bool,
     is_alone: bool,
-    /// Whether a failure stops the node, which is so if its data is temporary.
+    /// Whether a failure to apply the files stops the node. This is the case if the node's data is temporary.
     pub are_required: bool,
 }
 
-/// What a start has done with the files.
+/// The result of applying the files at startup.
 pub struct AppliedAtStart {
-    /// How many changes it has made.
+    /// The number of changes that were made.
     pub changes: usize,
-    /// The differences that it has left alone.
+    /// The differences between the files and the cluster that were left unchanged.
     pub drift: Vec<String>,
 }
 
@@ -88,7 +88,8 @@ fn read(path: &PathBuf, development: Option<DevelopmentNode>) -> Result<Spec, Fa
     }
 }
 
-/// Whether the files or one of their passwords come from a pipe. Opening it again would wait for a writer for ever.
+/// Whether the files or one of their passwords come from a pipe. A pipe must not be opened again, because that would
+/// wait forever for a writer.
 fn has_pipe(path: &PathBuf) -> bool {
     let is_pipe = |path: &PathBuf| {
         path.metadata()
@@ -116,7 +117,8 @@ impl StartupFiles {
         }
     }
 
-    /// Invalid files refuse only the start of a node that can get no data: from its disk, its peers or a backup.
+    /// Reads the files, if any are configured. Invalid files prevent the start only if `are_required` is set, or if the
+    /// node has no data on its disk and cannot get any from peers or a backup.
     pub(crate) fn of(
         config: &NodeConfig,
         is_for_development: bool,
@@ -162,7 +164,7 @@ impl StartupFiles {
         }))
     }
 
-    /// The error says why the files are not applied.
+    /// Applies the files, and retries transient failures. The error explains why they were not applied.
     pub fn apply(
         &self,
         node: Arc<dyn OwnNode>,
@@ -187,7 +189,8 @@ impl StartupFiles {
         })
     }
 
-    /// Returns once an operator has made the files and the cluster match. A slow comparison is repeated less often.
+    /// Returns once an operator has made the files and the cluster match. The longer a comparison takes, the less often
+    /// it is repeated.
     pub fn until_matching(&self, node: Arc<dyn OwnNode>) -> LocalBoxFuture<'_, ()> {
         Box::pin(async move {
             let mut spent = Duration::ZERO;
@@ -212,7 +215,8 @@ impl StartupFiles {
         })
     }
 
-    /// Waits until all nodes can record the files, and until a backup that the files would obstruct is restored.
+    /// Waits until all nodes support recording the applied files, and until any backup that conflicts with the files
+    /// has been restored.
     async fn wait_for_turn(&self, node: &dyn OwnNode, spec: &Spec) -> Mode {
         let (mut is_unrecorded, mut logged, mut awaited) = (false, None, None);
         let mut items = Items::new();
@@ -329,16 +333,16 @@ impl StartupFiles {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// The first start of a single node, which has nothing to lose.
+    /// The first start of a single node. It has no data to lose, so risky changes need no confirmation.
     Initialize,
     Update,
-    /// The files may have been applied without a record, so they are only recorded.
+    /// The files may have been applied earlier without being recorded, so they are recorded now but not applied.
     Adopt,
-    /// They are only recorded, and only if the cluster matches them.
+    /// The files are not applied, and are recorded only if the cluster already matches them.
     Compare,
 }
 
-/// Returns the number of changes.
+/// Plans and applies the changes, and returns how many there were.
 async fn change(
     node: &dyn OwnNode,
     cluster: &Cluster<'_>,
@@ -369,7 +373,8 @@ async fn change(
     Ok(changes.len())
 }
 
-/// Describes a backup whose topics, schema ids or passwords the files would displace.
+/// Returns a message about a backup that should be restored first, because the files have topics, schema ids or
+/// passwords that would conflict with it.
 async fn backup_to_restore(node: &dyn OwnNode, spec: &Spec) -> Result<Option<String>, String> {
     let backups = tokio::time::timeout(STORE_WAIT_MAX, node.other_backups())
         .await

@@ -37,12 +37,12 @@ pub(super) fn read<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Result<S
 
 struct Files {
     reader: Reader,
-    /// A link can lead to a file or a directory a second time.
+    /// The canonical paths read so far, because a symbolic link can lead to the same file or directory again.
     seen: BTreeSet<PathBuf>,
 }
 
 impl Files {
-    /// Returns whether there was anything to read.
+    /// Reads a file, or the YAML files in a directory tree. Returns whether it found any file.
     fn add(&mut self, path: &Path) -> Result<bool, String> {
         if path
             .canonicalize()
@@ -59,7 +59,8 @@ impl Files {
         for name in names_in(path)? {
             let entry = path.join(&name);
             let extension = entry.extension().unwrap_or_default().to_ascii_lowercase();
-            // Hidden entries belong to git, to editors, and to Kubernetes in a mounted ConfigMap.
+            // Hidden entries are skipped, because they belong to git, to editors, or to Kubernetes in a mounted
+            // ConfigMap.
             if !name.as_encoded_bytes().starts_with(b".")
                 && (entry.is_dir() || extension == "yaml" || extension == "yml")
             {
@@ -80,12 +81,12 @@ fn names_in(directory: &Path) -> Result<BTreeSet<OsString>, String> {
     list().map_err(|error| format!("cannot read {}: {error}", directory.display()))
 }
 
-/// Returns a message for each password that could not be read.
+/// Loads the users' passwords into `spec`. Returns a message for each password that could not be read.
 pub(super) fn load_passwords(
     spec: &mut Spec,
     directory: Option<&PathBuf>,
 ) -> Result<Vec<String>, Failure> {
-    // A user's name is looked up, and never taken as a path.
+    // A user name is looked up among the directory's entries, so that it is never interpreted as a path.
     let names = directory
         .map(|directory| names_in(directory))
         .transpose()

@@ -15,7 +15,8 @@ use crate::usage;
 const SIZE_MAX: usize = 32 << 20;
 const RATE_MAX: u64 = 1_000_000_000;
 
-/// The options that `txn` lacks: its producers are idempotent, choose the partitions and send at once.
+/// The options that the `txn` workload does not have, because its producers are always idempotent, choose the
+/// partitions themselves and send without lingering.
 const NOT_FOR_TRANSACTIONS: [&str; 5] = ["consumers", "acks", "idempotence", "keys", "linger"];
 
 pub(super) fn of(workload: Workload) -> Vec<Arg> {
@@ -158,7 +159,7 @@ fn transaction_load(args: &ArgMatches) -> TransactionLoad {
     }
 }
 
-/// The value of an option that is not given, or that the workload lacks, is `None`.
+/// Returns an option's value, or `None` if it was not given or the workload does not have that option.
 fn optional<T: Clone + Send + Sync + 'static>(args: &ArgMatches, name: &str) -> Option<T> {
     args.try_get_one(name).ok().flatten().cloned()
 }

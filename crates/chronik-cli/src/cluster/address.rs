@@ -1,8 +1,8 @@
-//! Where a command finds the cluster.
+//! Determines the bootstrap addresses of a command.
 //!
-//! `--bootstrap` counts before `CHRONIK_BOOTSTRAP`, that before a profile, that before a node's file, and that before the default.
-//! An empty address is an error: it is usually an unset shell variable, which does not mean this machine.
-//! Absent: ports that the system chose, which only the node's log tells.
+//! The order of precedence is `--bootstrap`, `CHRONIK_BOOTSTRAP`, a profile, a node's configuration file, and the
+//! default. An empty address is an error, because it usually comes from an unset shell variable and is not meant as
+//! this machine. Absent: ports that the operating system chose, which appear only in the node's log.
 
 use std::convert::Infallible;
 
@@ -17,7 +17,7 @@ use super::super::{Failure, given};
 pub(super) const DEFAULT: &str = "127.0.0.1:9092";
 const UNKNOWN: &str = "no bootstrap server given: pass --bootstrap HOST:PORT, set CHRONIK_BOOTSTRAP, or pass a node's configuration file with --config FILE";
 
-/// The option that names nodes, without a default.
+/// The `--bootstrap` option, without a default.
 pub(super) fn bootstrap() -> Arg {
     Arg::new("bootstrap")
         .long("bootstrap")
@@ -46,7 +46,7 @@ pub(super) fn named(args: &ArgMatches) -> Vec<String> {
     named.map(str::to_owned).collect()
 }
 
-/// The addresses that were named, in one way or another.
+/// Returns the addresses from `--bootstrap`, or else from the `--config` file, or else the default.
 pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
     let named = named(args);
     if !named.is_empty() {
@@ -71,7 +71,7 @@ pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
     }
 }
 
-/// What a node tells its clients, as far as somebody has written it down.
+/// Returns the addresses that a node advertises to clients, as far as its configuration states them explicitly.
 fn told(config: &NodeConfig) -> Vec<String> {
     if config.advertised.is_empty() && config.given("listeners").is_none() {
         return Vec::new();

@@ -55,7 +55,7 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let patience = patience.unwrap_or_default();
     let started = Instant::now();
     let client = loop {
-        // The only bootstrap server may be the node that was restarted last.
+        // The connection is retried, because the only bootstrap server may be the node that was just restarted.
         match target.connect(ClientOptions::default()).await {
             Ok(client) => break client,
             Err(error)
@@ -100,7 +100,8 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     }
 }
 
-/// Fails only where waiting cannot help.
+/// Checks once whether the node can be restarted. A retriable error counts as a blocker, so this fails only if waiting
+/// cannot help.
 async fn check(client: &Client, id: NodeId) -> Result<Readiness, Failure> {
     let operations = match client.poll_operations(false).await {
         Ok(operations) => operations,

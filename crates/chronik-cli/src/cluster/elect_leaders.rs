@@ -1,7 +1,8 @@
 //! `chronik cluster elect-leaders`: preferred and unclean leader elections.
 //!
-//! Usually their preferred replica, the first of the list, which a restart has left without its
-//! partitions. With `--unclean` the longest replica, where none that is in sync is left.
+//! By default it elects each partition's preferred replica, the first in the replica list, which may have lost the
+//! leadership in a restart. With `--unclean` it elects the replica with the longest log for partitions that have no
+//! in-sync replica left.
 
 use std::collections::BTreeMap;
 
@@ -94,7 +95,7 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     }
 }
 
-/// The partitions that were asked for, as the protocol wants them: each by its number.
+/// Returns the selected partitions of a topic. The protocol requires each partition to be listed by its number.
 async fn chosen(
     client: &Client,
     topic: &str,
@@ -109,7 +110,7 @@ async fn chosen(
 
 type Leaders = BTreeMap<String, BTreeMap<PartitionId, Option<NodeId>>>;
 
-/// Who leads now; nobody where that cannot be found out.
+/// Returns the current leaders of the partitions. Topics whose metadata cannot be fetched have no entries.
 async fn leaders(client: &Client, elections: &[Election]) -> Leaders {
     let mut leaders = Leaders::new();
     for election in elections {
@@ -139,7 +140,7 @@ fn outcome(election: &Election) -> String {
     match &election.result {
         Ok(()) => "elected".to_owned(),
         Err(_) if is_led_as_wanted(election) => "not needed".to_owned(),
-        // The partition is in the row.
+        // The message alone is enough, because the table row already names the partition.
         Err(ClientError::Refused {
             message: Some(message),
             ..

@@ -1,4 +1,4 @@
-//! `chronik cluster events`: the log lines that the nodes keep, in one list.
+//! `chronik cluster events`: merges the events that the nodes keep from their logs into one list.
 
 use std::collections::BTreeSet;
 

@@ -132,7 +132,7 @@ async fn wait(client: &Client, args: &ArgMatches) -> Outcome {
 async fn list(client: &Client, as_json: bool) -> Outcome {
     let described = client.describe_operations(true).await;
     let mut operations = described.map_err(operate::explain)?;
-    // The table may be cut, so what needs attention comes first.
+    // The table may be truncated, so stalled and running moves come first.
     let moves = &mut operations.moves;
     moves.sort_by_key(|progress| (progress.stall.is_none(), !progress.started));
     let mut out = Output::new();
@@ -143,7 +143,7 @@ async fn list(client: &Client, as_json: bool) -> Outcome {
     out.flush()
 }
 
-/// The number of moves and their bytes, in a line.
+/// A one-line summary of the number of moves and the bytes copied.
 pub(super) fn summary(moves: &[MoveProgress]) -> String {
     let running = moves.iter().filter(|progress| progress.started).count();
     let (copied, total) = moved_bytes(moves);

@@ -1,4 +1,5 @@
-//! Heartbeats and descriptions of consumer and share groups: finding the group, and responding after the append.
+//! Handles the heartbeat and describe requests of consumer and share groups: finds the group, and responds after the
+//! append.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +37,7 @@ impl GroupShard {
         if let Some(group) = group.and_then(|group| group.members_of(beat.protocol)) {
             return group.heartbeat(shared, now, beat, None, ticket).into();
         }
-        // The group comes into being when its records are replayed.
+        // This group is temporary. The real one is created when its records are replayed.
         let mut group = match beat.protocol == GroupProtocol::Share {
             true => ShareGroup::new(&beat.group, Events::default()).members,
             false => ConsumerGroup::new(&beat.group, Events::default()),
@@ -73,7 +74,8 @@ impl GroupShard {
         }
     }
 
-    /// Before an upgrade is replayed, makes the members with a pending request join again.
+    /// Before an upgrade to the consumer protocol is replayed, makes the classic members that have a pending request
+    /// rejoin.
     pub(super) fn prepare_conversion(&mut self, outcome: &Outcome) {
         if outcome.extra.is_conversion
             && let Some(group) = self.groups.get_mut(&outcome.group).and_then(Group::classic)

@@ -30,7 +30,8 @@ mod view;
 
 pub(crate) use expiry::TOMBSTONES_MAX;
 
-/// The first check for expired offsets comes early: the coordinator may move more often than the interval.
+/// Limits the delay of the first check for expired offsets, because the coordinator may move more often than the check
+/// interval.
 const FIRST_EXPIRY_CHECK_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -82,7 +83,7 @@ impl Group {
         }
     }
 
-    /// `None` for a classic group.
+    /// Returns the group's protocol, or `None` for a classic group.
     pub(crate) const fn protocol(&self) -> Option<GroupProtocol> {
         match &self.kind {
             GroupKind::Classic(_) => None,
@@ -114,7 +115,8 @@ impl Group {
         shared.arm(&self.id, Kind::Expiry, now.instant + wait);
     }
 
-    /// A fraction of the interval that depends on the group's id, which spreads periodic work.
+    /// Returns a fraction of `interval` that depends on the group id, so that the periodic work of groups is spread
+    /// over time.
     fn share_of(&self, shared: &Shared, interval: Duration) -> Duration {
         const PARTS: u32 = 1 << 16;
         let hash = Seeded(shared.settings.hash_seed).hash_one(self.id.as_bytes());
@@ -132,13 +134,13 @@ impl Group {
         }
     }
 
-    /// Whether nothing is left of it.
+    /// Whether the group has no offsets or other state left, so that the shard can remove it.
     pub(crate) fn is_gone(&self) -> bool {
         self.offsets.len() == 0
             && matches!(&self.kind, GroupKind::Classic(group) if group.is_gone())
     }
 
-    /// Whether the log has a record of it other than an offset.
+    /// Whether the log has a record of this group other than an offset.
     pub(crate) fn is_stored(&self) -> bool {
         match &self.kind {
             GroupKind::Classic(group) => group.stored,
@@ -232,12 +234,12 @@ impl Group {
         }
     }
 
-    /// The bytes that it holds besides members and offsets.
+    /// The memory that the group uses apart from its members and offsets, in bytes.
     pub(crate) fn own_weight(&self) -> usize {
         group_weight(&self.id) + self.events().weight()
     }
 
-    /// All bytes that it holds.
+    /// The total memory that the group uses, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let members = match &self.kind {
             GroupKind::Classic(group) => group.weight(),

@@ -1,7 +1,7 @@
 //! Reads a record of `__consumer_offsets`, in every version that Kafka 4.4 reads.
 //!
-//! Type 0 and 1 is an offset, and 2 a classic group. 3, 5 to 8 and 16 belong to a consumer group, 10 to 14 and
-//! 10000 to a share group, and 17 and 19 to 23 to a Streams group.
+//! Types 0 and 1 are offsets, and type 2 is a classic group. Types 3, 5 to 8 and 16 belong to a consumer group, 10 to
+//! 14 and 10000 to a share group, and 17 and 19 to 23 to a Streams group.
 
 use bytes::Bytes;
 use chronik_protocol::generated::{
@@ -14,21 +14,21 @@ use crate::consumer::{self, Change};
 use crate::encoding::{ReplayError, SHARE_STATE_TYPE, read_value};
 use crate::{share, streams};
 
-/// The newest type of record of any kind of group.
+/// The highest record type that Kafka defines for any kind of group.
 const NEWEST_TYPE: i16 = 23;
 
-/// A record of the log, read.
+/// A decoded record of `__consumer_offsets`.
 #[derive(Debug)]
 pub(crate) enum GroupRecord {
     Offset(OffsetCommitKey, Option<OffsetCommitValue>),
     Group(GroupMetadataKey, Option<GroupMetadataValue>),
     /// The id of a consumer group, and the new value of one of its keys.
     Consumer(Str, Change),
-    /// The same for the members of a share group.
+    /// The id of a share group, and the new value of one of its membership keys.
     ShareMembers(Str, Change),
     ShareState(Str, Partition, Option<share::Stored>),
     Streams(Str, streams::Change),
-    /// Of a type that only Kafka needs.
+    /// A record of a type that only Kafka uses.
     Other,
 }
 

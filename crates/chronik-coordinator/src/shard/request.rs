@@ -10,15 +10,15 @@ use crate::group::request::{
 };
 use crate::streams::StreamsHeartbeat;
 
-/// A request to the groups of one shard. One that names several groups comes once per shard, with
-/// the groups that hash there.
+/// A request to the groups of one shard. A client request that names several groups is split, so that each shard gets
+/// the groups that hash to it.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request {
     /// Join a group.
     JoinGroup(JoinGroup),
-    /// Fetch, or as leader hand in, the assignment.
+    /// Fetch a member's assignment. The group leader also submits the assignments of all members.
     SyncGroup(SyncGroup),
-    /// Keep a member's session.
+    /// Keep a member's session alive.
     Heartbeat(Heartbeat),
     /// Remove members.
     LeaveGroup(LeaveGroup),
@@ -28,7 +28,7 @@ pub enum Request {
     DescribeConsumerGroups(Vec<Str>),
     /// Describe share groups by id, in the form of consumer groups.
     DescribeShareGroups(Vec<Str>),
-    /// Describe groups of any protocol but the classic one, in the form of consumer groups.
+    /// Describe consumer, share or Streams groups, in the format of consumer groups.
     DescribeAnyGroups(Vec<Str>),
     /// Read or change the state of a share group.
     Share(Str, ShareRequest),

@@ -1,4 +1,5 @@
-//! The state of share groups: the operations of partition leaders, and the offset requests of admins.
+//! Handles requests for the state of share groups: loads and writes from partition leaders, and offset requests from
+//! admin clients.
 
 use chronik_protocol::Str;
 use chronik_types::{ErrorCode, Offset, PartitionId, TopicId};

@@ -1,4 +1,4 @@
-//! What a shard of groups keeps in a decision until its records are appended.
+//! The work that a group shard defers until the records of a decision are appended.
 
 use chronik_protocol::Str;
 use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
@@ -12,55 +12,55 @@ use crate::group::reply::Reply;
 use crate::group::request::JoinGroup;
 use crate::streams;
 
-/// What the groups of a shard keep in a decision.
+/// The responses and the next step that wait for the append of a decision's records.
 #[derive(Debug)]
 pub struct FollowUp {
     pub(crate) answers: Vec<Answer<Reply>>,
     pub(crate) step: Step,
-    /// A record that its format cannot say: nothing is appended, and the append counts as failed.
+    /// Set if a record could not be encoded. Nothing is appended then, and the append counts as failed.
     pub(crate) unwritable: bool,
 }
 
-/// What follows.
+/// The action to complete after the append.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// Nothing that depends on the append.
+    /// No action depends on the append.
     Nothing,
-    /// The group exists now: join it.
+    /// The group has been created, so the member can now join it.
     Join(Box<JoinGroup>, Ticket),
-    /// A static member takes over an instance.
+    /// A static member replaces the previous member with the same instance id.
     Replace(Box<Replacement>),
-    /// The leader's assignment is stored: hand it out.
+    /// The leader's assignment has been stored and can be sent to the members.
     Sync { group: Str },
-    /// A consumer group changes, or responds.
+    /// Completes a change of a consumer group, or sends its response.
     Consumer(Box<Outcome>),
-    /// A Streams group changes, or responds.
+    /// Completes a change of a Streams group, or sends its response.
     Streams(Box<streams::Outcome>),
-    /// The state of a share group changes, or is read.
+    /// Responds to a request that changed or read the state of a share group.
     Share(Str, Ticket, Box<Reply>),
-    /// Offsets are committed.
+    /// Completes an offset commit.
     Commit {
         group: Str,
         ticket: Ticket,
         response: OffsetCommitResponse,
-        /// The producer in whose transaction they are.
+        /// The producer, if the offsets are committed in a transaction.
         producer: Option<(ProducerId, ProducerEpoch)>,
     },
-    /// A transaction ends.
+    /// Completes the write of a transaction marker.
     Marker(TransactionMarker, Ticket),
-    /// Offsets are deleted.
+    /// Completes an OffsetDelete request.
     DeleteOffsets {
         ticket: Ticket,
         response: OffsetDeleteResponse,
     },
-    /// Groups are deleted.
+    /// Completes a DeleteGroups request.
     DeleteGroups {
         ticket: Ticket,
         results: Vec<DeletableGroupResult>,
     },
-    /// Offsets of a group have outlived their retention.
+    /// Completes the removal of a group's expired offsets.
     Expire { group: Str },
-    /// Offsets of deleted topics are gone.
+    /// Completes the removal of the offsets of deleted topics.
     Expunge,
 }
 

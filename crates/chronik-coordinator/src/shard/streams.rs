@@ -1,4 +1,4 @@
-//! StreamsGroupHeartbeat and StreamsGroupDescribe: finding the group, and responding after the append.
+//! Handles StreamsGroupHeartbeat and StreamsGroupDescribe: finds the group, and responds after the append.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +48,7 @@ impl GroupShard {
         }
         let not_found = |message: String| Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
         match self.groups.get(id) {
-            // The application ran with the classic protocol, and keeps its offsets.
+            // The application used the classic protocol before. Its classic group is deleted, but its offsets are kept.
             Some(group)
                 if beat.is_join()
                     && matches!(group.kind, GroupKind::Classic(_))
@@ -65,7 +65,7 @@ impl GroupShard {
             }
             None => {}
         }
-        // The group comes into being when its records are replayed.
+        // This group is temporary. The real one is created when its records are replayed.
         StreamsGroup::new(id, Events::default()).heartbeat(shared, now, beat)
     }
 

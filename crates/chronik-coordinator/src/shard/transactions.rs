@@ -1,12 +1,13 @@
-//! Offsets in transactions: pending from their record until the producer's marker.
+//! Transactional offset commits. An offset is pending from the time its record is written until the producer's marker
+//! arrives.
 //!
 //! ```text
 //! TxnOffsetCommit ─► pending ─┬─ commit marker ─► committed
 //!                             └─ abort marker, or a later committed record of the key ─► dropped
 //! ```
 //!
-//! Keeps I9: OffsetFetch never returns a pending offset, and with `require_stable` it does not return
-//! an offset that a pending one may replace.
+//! Keeps I9: OffsetFetch never returns a pending offset. With `require_stable`, it also withholds a committed offset
+//! that a pending offset may replace.
 
 use bytes::Bytes;
 use chronik_protocol::Str;
@@ -57,7 +58,7 @@ impl GroupShard {
         result
     }
 
-    /// Replaces each offset that has a pending one with UNSTABLE_OFFSET_COMMIT.
+    /// Returns UNSTABLE_OFFSET_COMMIT instead of the offset for each partition that has a pending offset.
     pub(super) fn mark_unstable(&self, group: &Str, topics: &mut [OffsetFetchResponseTopics]) {
         for topic in topics {
             for fetched in &mut topic.partitions {
@@ -73,8 +74,8 @@ impl GroupShard {
         }
     }
 
-    /// Adds the partitions whose only offset is pending to a sorted list of all offsets. Without them a
-    /// client would conclude that the group has no offset there, although its commit was acknowledged.
+    /// Adds the partitions that have only a pending offset to a sorted list of all offsets. Otherwise a client would
+    /// conclude that the group has no offset for such a partition, although its commit was acknowledged.
     pub(super) fn add_unstable(&self, group: &Str, topics: &mut Vec<OffsetFetchResponseTopics>) {
         for key in self.shared.pending_offsets.keys_of(group) {
             let found = topics.binary_search_by(|topic| topic.name.cmp(&key.topic));

@@ -1,4 +1,4 @@
-//! Which records of a partition a share group has acquired, finished or still to get.
+//! Tracks which records of a partition are available to a share group, acquired by a member, or finished.
 //!
 //! ```text
 //!              acquire                 accept
@@ -9,11 +9,11 @@
 //!     end of the session        has failed                       or the group has no such topic
 //! ```
 //!
-//! With a back-off, a released record is Waiting before it is Available. That is not stored, so a new leader
-//! delivers it at once.
+//! If a back-off is configured, a released record is Waiting before it becomes Available. The Waiting state is not
+//! stored, so a new leader delivers the record at once.
 //!
-//! The window goes from the first unfinished offset to the last one that was read, in runs of offsets
-//! with the same state. It grows only while it is shorter than the limit of record locks.
+//! The window spans from the first unfinished offset to the last offset that was read. It consists of runs, which are
+//! consecutive offsets with the same state. It grows only while it is shorter than the record lock limit.
 
 mod acknowledge;
 mod acquire;
@@ -45,27 +45,27 @@ pub struct DeliverySettings {
     pub may_renew: bool,
     /// Whether the group has a dead-letter topic.
     pub has_dead_letters: bool,
-    /// `None` if a released record is available at once.
+    /// The back-off after a release, or `None` if a released record is available at once.
     pub backoff: Option<ReleaseBackoff>,
 }
 
 /// Why a record goes to the dead-letter topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DeadLetterCause {
-    /// A member rejected it.
+    /// A member rejected the record.
     Rejected,
-    /// Its last delivery attempt failed.
+    /// The record's last delivery attempt failed.
     Exhausted,
 }
 
 /// A record that waits to be written to the dead-letter topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeadLetter {
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// How often it was delivered.
+    /// The record's delivery count.
     pub count: i16,
-    /// Why it is given up.
+    /// Why the record is not delivered again.
     pub cause: DeadLetterCause,
 }
 
@@ -81,9 +81,9 @@ enum State {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Run {
-    /// Exclusive.
+    /// The offset after the last one of the run.
     end: i64,
-    /// The deliveries, with the one that is under way.
+    /// The delivery count, including a delivery in progress.
     count: i16,
     state: State,
 }
@@ -124,13 +124,13 @@ impl Run {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivery {
     start: i64,
-    /// By first offset, without holes from `start` on. The first is not finished.
+    /// The runs of the window by first offset. They are contiguous from `start`, and the first run is not finished.
     runs: BTreeMap<i64, Run>,
     changes: u64,
 }
 
 impl Delivery {
-    /// The state that a snapshot describes; all acquired records are available again.
+    /// Restores the state from a snapshot. Records that were acquired become available again.
     pub fn restore(snapshot: &ShareSnapshot, settings: &DeliverySettings) -> Self {
         let mut delivery = Self {
             start: snapshot.start.get(),
@@ -142,7 +142,7 @@ impl Delivery {
                 StoredState::Available => State::Available,
                 StoredState::Acknowledged => State::Acknowledged,
                 StoredState::Archived => State::Archived,
-                // The cause is not stored.
+                // The cause is not stored, so it is inferred from the delivery count.
                 StoredState::Archiving if range.count >= settings.count_limit => {
                     State::Archiving(DeadLetterCause::Exhausted)
                 }
@@ -160,8 +160,8 @@ impl Delivery {
         Offset::new(self.start)
     }
 
-    /// The ranges of a snapshot. A delivery that is under way does not count, so that changes of the
-    /// leader use up no attempts.
+    /// Returns the ranges to store in a snapshot. A delivery in progress is not counted, so that a leader change does
+    /// not use up delivery attempts.
     pub fn ranges(&self) -> Vec<StoredRange> {
         let mut ranges: Vec<StoredRange> = Vec::new();
         for (&first, run) in &self.runs {
@@ -192,17 +192,17 @@ impl Delivery {
         ranges
     }
 
-    /// Rises whenever a snapshot may differ from the one before.
+    /// A counter that increases whenever the next snapshot may differ from the previous one.
     pub const fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// An estimate of the memory that it holds, in bytes.
+    /// An estimate of the memory that the window uses, in bytes.
     pub fn weight(&self) -> usize {
         self.runs.len() * 2 * size_of::<(i64, Run)>()
     }
 
-    /// How many records members hold.
+    /// The number of records that members have currently acquired.
     pub fn acquired_records(&self) -> i64 {
         let runs = self.runs.iter();
         let acquired = runs.filter(|(_, run)| matches!(run.state, State::Acquired { .. }));
@@ -218,7 +218,8 @@ impl Delivery {
         timeouts.min()
     }
 
-    /// Ends the back-offs that are over. Releases the records whose locks have timed out, and returns how many.
+    /// Ends the back-offs that have elapsed and releases the records whose locks have timed out. Returns the number of
+    /// released records.
     pub fn expire(&mut self, now: Instant, settings: &DeliverySettings) -> i64 {
         self.end_backoffs(now, settings);
         if BrokenVariant::ShareLocksNeverExpire.is_active() {
@@ -293,7 +294,7 @@ impl Delivery {
         })
     }
 
-    /// Archives records whose dead letters are written or cannot be.
+    /// Archives records that have been written to the dead-letter topic, or that cannot be written to it.
     pub fn archive(&mut self, letters: &[DeadLetter]) {
         for letter in letters {
             for run in self.runs_in(letter.offset..letter.offset + 1) {
@@ -306,7 +307,7 @@ impl Delivery {
         self.normalize();
     }
 
-    /// Panics unless the window is as every change must leave it.
+    /// Panics unless the runs are contiguous and normalized, and every acquired run has a delivery count.
     pub fn check_invariants(&self) {
         let (mut end, mut previous) = (self.start, None::<&Run>);
         for (&first, run) in &self.runs {
@@ -345,7 +346,7 @@ impl Delivery {
         }
     }
 
-    /// Archives available offsets that have nothing to deliver. They begin within or at the window's end.
+    /// Archives available offsets that have no record to deliver. The range must begin inside the window or at its end.
     fn skip(&mut self, offsets: Range<i64>) {
         if offsets.is_empty() {
             return;
@@ -360,7 +361,8 @@ impl Delivery {
         self.changes += u64::from(has_changed);
     }
 
-    /// The runs of exactly these offsets, as far as they are in the window.
+    /// Splits the runs at both ends of `offsets`, and returns the runs in between. Offsets outside the window are
+    /// ignored.
     fn runs_in(&mut self, offsets: Range<i64>) -> impl Iterator<Item = &mut Run> {
         self.split(offsets.start);
         self.split(offsets.end);
@@ -384,7 +386,7 @@ impl Delivery {
         }
     }
 
-    /// Advances the start, and joins equal neighbours.
+    /// Advances the start, and merges adjacent runs with the same state and delivery count.
     fn normalize(&mut self) {
         self.advance_start();
         let (mut joined, mut previous) = (Vec::new(), None::<&mut Run>);

@@ -8,7 +8,7 @@
 //! | 13 | group, member | the member's target assignment |
 //! | 14 | group, member | the member's epoch and current assignment |
 //!
-//! Absent: type 15, with which Kafka tracks the state that another coordinator stores.
+//! Absent: type 15, which Kafka uses to track the state in its separate share coordinator.
 
 use bytes::Bytes;
 use chronik_protocol::generated::share_group_current_member_assignment_value::TopicPartitions;
@@ -33,7 +33,7 @@ use crate::encoding::{Record, ReplayError, read_value, record};
 use crate::group::request::Client;
 use crate::membership::state::{GroupEpoch, TargetEpoch};
 
-/// Decodes a record whose type has been read from `key`. `None` if it is not one of these.
+/// Decodes a record whose type has been read from `key`. Returns `None` unless the type is 10 to 14.
 pub(crate) fn read(
     record_type: i16,
     key: &mut Decoder,

@@ -1,8 +1,9 @@
-//! The record of a share group's state of one partition.
+//! The record that stores a share group's state for one partition.
 //!
-//! Key and value are those of a snapshot in Kafka's `__share_group_state`. In `__consumer_offsets` its
-//! type there is taken, so the record has one that Kafka does not use. From level 9 of `chronik.version` on,
-//! the value has the tagged field 10000: the topic's partition count when the group began to read it.
+//! Key and value have the format of a snapshot in Kafka's `__share_group_state`. The type number of that snapshot
+//! already has another meaning in `__consumer_offsets`, so this record uses a type that Kafka does not use. From level
+//! 9 of `chronik.version` on, the value has the tagged field 10000: the topic's partition count when the group began to
+//! read it.
 
 use bytes::Bytes;
 use chronik_protocol::generated::share_snapshot_value::StateBatch;

@@ -1,9 +1,9 @@
 //! The sticky task assignor.
 //!
-//! The members' numbers of active tasks differ by one at most, and so do those of stateful ones. Within
-//! that, a task stays with its member, or else goes to a process that has its state: one with a standby
-//! replica, or the one that reports the highest offset, as after a restart. Standby replicas go to different
-//! processes, and to different values of the rack tags where that is possible.
+//! The number of active tasks differs by at most one between members, and so does the number of stateful active tasks.
+//! Within that constraint, a task stays with its member, or else goes to a process that has its state: a process with a
+//! standby replica, or the process that reports the highest offset, as happens after a restart. Standby replicas go to
+//! different processes and, where possible, to different values of the rack tags.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +17,13 @@ use crate::cluster::StreamsConfig;
 
 pub(super) struct Assignee<'a> {
     pub(super) member: &'a Member,
-    /// Its previous target.
+    /// The member's previous target assignment.
     pub(super) previous: &'a Tasks,
-    /// The state that its process has on disk.
+    /// The offsets of the task state that the member's process has on disk.
     pub(super) offsets: &'a TaskOffsets,
 }
 
-/// How well a member knows a task; the best comes first.
+/// The reason to prefer a member for a task. The strongest claim sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     Active,
@@ -31,16 +31,16 @@ enum Claim {
     Reported(Reverse<i64>),
 }
 
-/// The members that may get a task in one round.
+/// The members that may get a task in one round of the assignment.
 #[derive(Clone, Copy)]
 enum Round {
     Owner,
-    /// The process with the best claim after the owner's.
+    /// The members of the process with the strongest claim other than the previous owner's.
     Successor,
     AnyWithState,
 }
 
-/// Returns the tasks of each member, in the same order.
+/// Returns the tasks of each member, in the order of `members`.
 pub(super) fn assign(
     groups: &[TaskGroup],
     members: &[Assignee<'_>],
@@ -57,7 +57,8 @@ pub(super) fn assign(
     plan.assigned
 }
 
-/// By partition first, so that the tasks of a subtopology are spread over the members.
+/// Returns the stateful or the stateless tasks. They are sorted by partition, so that the tasks of a subtopology are
+/// spread over the members.
 fn tasks(groups: &[TaskGroup], is_stateful: bool) -> Vec<Task> {
     let groups = groups.iter().filter(|it| it.is_stateful == is_stateful);
     let tasks = groups.flat_map(|group| {
@@ -76,12 +77,12 @@ struct Plan<'a> {
     assigned: Vec<Tasks>,
     /// The members of each process.
     processes: BTreeMap<&'a Str, Vec<usize>>,
-    /// The members that had each task or have its state.
+    /// For each task, the members that had it before or that have its state.
     claims: BTreeMap<&'a Task, BTreeSet<(Claim, usize)>>,
-    /// The members that have each task now.
+    /// For each task, the members that it has been assigned to so far.
     holders: BTreeMap<Task, Vec<usize>>,
-    /// For each member its number of tasks, its rank in its process and its index. So the first has the
-    /// fewest tasks, and equal members alternate between processes.
+    /// Each member as (number of tasks, rank in its process, index). The first entry has the fewest tasks, and members
+    /// with the same load alternate between processes.
     by_load: BTreeSet<(usize, usize, usize)>,
     ranks: Vec<usize>,
 }
@@ -135,7 +136,8 @@ impl<'a> Plan<'a> {
         self.claims.get(task).into_iter().flatten().copied()
     }
 
-    /// The members with a claim, and then the others of their processes, which share the state directory.
+    /// Returns the members that have a claim on the task, followed by all members of their processes, because the
+    /// members of a process share a state directory.
     fn with_state(&self, task: &Task) -> impl Iterator<Item = usize> + Clone {
         let claimants = self.claims(task).map(|it| it.1);
         let others = claimants.clone().flat_map(|it| self.process_of(it));
@@ -168,7 +170,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Assigns `tasks` as active. With them the members have `total` tasks.
+    /// Assigns `tasks` as active. `total` is the number of tasks that all members together have afterwards.
     fn assign_active(&mut self, tasks: &[Task], total: usize) {
         let (quota, extra) = (total / self.members.len(), total % self.members.len());
         let above = (0..self.members.len())
@@ -176,8 +178,8 @@ impl<'a> Plan<'a> {
             .count();
         let mut extra = extra.saturating_sub(above);
         let mut left: Vec<&Task> = tasks.iter().collect();
-        // An owner with too many tasks gives up those whose state a member with too few has, and then
-        // those of which it has the least state itself.
+        // An owner with too many tasks first gives up the tasks whose state is also on a member with too few tasks, and
+        // then the tasks for which its own reported offset is lowest.
         let mut owned: Vec<usize> = (0..self.members.len()).map(|it| self.load(it)).collect();
         for (claim, member) in tasks.iter().flat_map(|task| self.claims(task)) {
             owned[member] += usize::from(claim == Claim::Active);
@@ -204,7 +206,8 @@ impl<'a> Plan<'a> {
                 });
             }
         }
-        // By subtopology, so that equal members take turns within each.
+        // Sorts by subtopology, so that the tasks of each subtopology are dealt out in turn to members with the same
+        // load.
         left.sort_unstable();
         for task in left {
             let (.., member) = *self.by_load.first().expect("the group has members");
@@ -217,7 +220,8 @@ impl<'a> Plan<'a> {
         let active: usize = self.assigned.iter().map(Tasks::len).sum();
         let quota = (active + replicas * tasks.len()).div_ceil(self.members.len());
         let tags = &config.rack_tags;
-        // The members with the state first, for all tasks: new replicas must not use up their quotas.
+        // The first pass assigns standbys only to members that already have the state, so that new replicas do not use
+        // up the quotas of those members.
         for is_sticky in [true, false] {
             for task in tasks {
                 while self.holders[task].len() <= replicas {
@@ -231,7 +235,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// With a `quota`, only a member below it that has the task's state.
+    /// Chooses a member for a standby replica of the task. If `quota` is given, the member must be below the quota and
+    /// have the task's state.
     fn find_standby(&self, task: &Task, tags: &[Str], quota: Option<usize>) -> Option<usize> {
         let holders = || self.holders[task].iter().map(|it| self.members[*it].member);
         let is_elsewhere = |it: &usize| {

@@ -1,4 +1,4 @@
-//! The decision on a heartbeat: a member joins, changes what it declares, reconciles or leaves.
+//! Handles a heartbeat, with which a member joins, updates its metadata, reconciles its assignment or leaves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::group::shared::Shared;
 use crate::membership::current::STATIC_LEAVE_EPOCH;
 
 impl StreamsGroup {
-    /// Gathers the records of a heartbeat. After an error there are none.
+    /// Collects the records that a heartbeat produces. A heartbeat that fails produces no records.
     pub(crate) fn heartbeat(
         &mut self,
         shared: &mut Shared,
@@ -42,10 +42,11 @@ impl StreamsGroup {
 }
 
 impl Draft<'_> {
-    /// `layout` is that of the stored topology.
+    /// Handles the heartbeat of a member that joins or stays in the group. `layout` is the layout of the stored
+    /// topology.
     fn update(&mut self, beat: &StreamsHeartbeat, layout: &Layout) -> Result<(), Refusal> {
         let id = beat.member();
-        // The id under which the member's state is stored until now.
+        // The member id under which the member's state is currently stored.
         let old = match beat.is_join() {
             true => self.admit(beat)?,
             false => id.clone(),
@@ -92,8 +93,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Takes all tasks from the stopped static members, because a new topology may not have them.
-    /// Returns the assignment of the joining member.
+    /// Stores a new topology and takes all tasks from the stopped static members, because those tasks may no longer
+    /// exist. Returns the assignment of the joining member.
     fn replace_topology(&mut self, topology: &Arc<Topology>, joining: &Str) -> Current {
         self.needs_rebalance(|| "the topology changed".to_owned());
         self.write(Change::Extra((), Some(Arc::clone(topology))));
@@ -109,7 +110,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns the id of the member whose place the joining member takes, or else its own.
+    /// Checks that the member may join. Returns the id of the static member that it replaces, or else its own id.
     fn admit(&self, beat: &StreamsHeartbeat) -> Result<Str, Refusal> {
         let (id, instance) = (beat.member(), beat.request.instance_id.as_ref());
         let previous = instance.and_then(|instance| self.state.static_member(instance));
@@ -130,7 +131,8 @@ impl Draft<'_> {
         Ok(id.clone())
     }
 
-    /// The member's next assignment, if it changes. `old` is the id under which it is stored.
+    /// Returns the member's next assignment, or `None` if it does not change. `old` is the id under which the member is
+    /// stored.
     fn next_current(
         &self,
         beat: &StreamsHeartbeat,
@@ -140,12 +142,14 @@ impl Draft<'_> {
         let (before, stored) = (self.state.members.get(old), self.state.current(old));
         let has_moved = before.is_some_and(|it| it.process_id != member.process_id);
         let released = match beat.is_join() && has_moved {
-            // Other members of its new process may have its tasks, so it takes only those that are free.
+            // The member has moved to a process whose other members may hold its tasks. So it starts without tasks and
+            // takes only the free ones.
             true => Some(Current::default()),
             false => (old != beat.member() || stored.epoch < 0).then(|| stored.released(0)),
         };
         let current = released.as_ref().unwrap_or(stored);
-        // A request of the previous epoch may be a late duplicate, whose owned tasks are outdated.
+        // A request with the previous epoch may be a delayed duplicate, so the tasks that it reports as owned may be
+        // outdated.
         if !beat.is_join()
             && current.check_epoch(self.protocol, beat.request.member_epoch, || {
                 owns_subset(current, beat)
@@ -162,8 +166,8 @@ impl Draft<'_> {
         Ok(self.state.reconcile(&position).or(released))
     }
 
-    /// The topology of a joining member, if it replaces the group's. Unlike in Kafka, that is allowed
-    /// while no other member runs, so that a stopped application can be changed.
+    /// Returns the topology of a joining member if it replaces the group's topology. Unlike in Kafka, a replacement is
+    /// allowed while no other member is running, so that a stopped application can be changed.
     fn new_topology<'a>(
         &self,
         beat: &'a StreamsHeartbeat,
@@ -185,7 +189,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes a member, which releases its tasks. `what` completes "member X ...".
+    /// Removes a member and releases its tasks. `what` is the reason, worded to follow "member X ...".
     pub(super) fn remove_member(&mut self, id: &Str, what: &str, layout: &Layout) {
         if self.delete_member(id, what) {
             self.advance_epoch(layout);
@@ -193,7 +197,7 @@ impl Draft<'_> {
     }
 }
 
-/// Whether a member has changed what the assignment depends on.
+/// Whether a member has changed its process id or its tags, on which the assignment depends.
 fn affects_assignment(old: &Member, new: &Member) -> bool {
     let tags = |it: &Member| -> BTreeSet<(Str, Str)> {
         let tags = it.client_tags.iter();
@@ -206,7 +210,7 @@ fn affects_assignment(old: &Member, new: &Member) -> bool {
 /// Whether the member reports only tasks that are assigned to it.
 fn owns_subset(current: &Current, beat: &StreamsHeartbeat) -> bool {
     let has = |(task, role): (&Task, &Role)| {
-        // The lost response may have made a standby active.
+        // The member may have missed a response that promoted its standby task to active.
         let assigned = current.assigned.get(task);
         assigned.is_some_and(|(assigned, _)| role == assigned || *role == Role::Standby)
     };

@@ -1,4 +1,5 @@
-//! A topology with the cluster's topics: its tasks, and the partition counts of its internal topics.
+//! Resolves a topology against the cluster's topics, to compute its tasks and the partition counts of its internal
+//! topics.
 //!
 //! The counts are those that the classic protocol computes, so an application keeps its topics when it
 //! changes protocol. The cost is linear in the size of the topology.
@@ -13,9 +14,9 @@ use super::state::Topology;
 use crate::cluster::ClusterMetadata;
 use crate::group::reply::InternalTopic;
 
-/// The most tasks of a group.
+/// The maximum number of tasks in a group.
 const TASKS_MAX: usize = 100_000;
-/// The most topics that a status names.
+/// The maximum number of topics listed in a status message.
 const NAMED_MAX: usize = 10;
 
 /// Why a topology has no tasks to assign.
@@ -24,7 +25,7 @@ pub(super) enum Problem {
     MissingSourceTopics(String),
     IncorrectlyPartitioned(String),
     MissingInternalTopics(String),
-    /// No change of topics can make the topology work.
+    /// The topology is invalid, whatever topics exist.
     Invalid(String),
 }
 
@@ -38,7 +39,7 @@ pub(super) struct TaskGroup {
 
 #[derive(Debug, Default)]
 pub(super) struct Layout {
-    /// Empty while there is a problem.
+    /// The tasks of each subtopology. Empty if `problem` is set.
     pub(super) tasks: Vec<TaskGroup>,
     /// The partition counts of source and internal topics, as far as they are known.
     pub(super) counts: BTreeMap<Str, usize>,
@@ -97,7 +98,8 @@ impl Layout {
         Ok(())
     }
 
-    /// A repartition topic without a count of its own gets the largest count upstream of it.
+    /// Computes the partition counts of repartition topics. A topic that declares no count gets the largest count of
+    /// its upstream topics.
     fn count_repartition_topics(&mut self, all: &[Subtopology]) -> Result<(), Problem> {
         let declared = all.iter().flat_map(|it| &it.repartition_source_topics);
         for topic in declared.clone().filter(|topic| topic.partitions > 0) {
@@ -117,7 +119,8 @@ impl Layout {
             .collect();
         known.sort_unstable();
         let mut is_visited = vec![false; all.len()];
-        // The largest count spreads first, so the first one that reaches a topic is its maximum.
+        // The largest counts are propagated first, so the first count that reaches a topic is the maximum for that
+        // topic.
         while let Some((count, name)) = known.pop() {
             for index in readers.get(&name).into_iter().flatten() {
                 if std::mem::replace(&mut is_visited[*index], true) {
@@ -140,7 +143,8 @@ impl Layout {
         }
     }
 
-    /// Gives topics that are joined the same count. Only repartition topics without their own can change.
+    /// Gives copartitioned topics the same partition count. Only the count of a repartition topic that declares none
+    /// can be changed.
     fn copartition(&mut self, subtopology: &Subtopology) -> Result<(), Problem> {
         fn at<'a, T>(items: &'a [T], indexes: &'a [i16]) -> impl Iterator<Item = &'a T> + Clone {
             indexes

@@ -1,7 +1,7 @@
 //! The task offsets that members report: how much of each task's state their process has on disk.
 //!
-//! They are not stored. A member sends them again to a new coordinator, and until then the assignor goes by
-//! the previous assignment alone. A change causes no rebalance.
+//! These offsets are not stored. A member sends them again to a new coordinator, and until then the assignor uses only
+//! the previous assignment. A change of the offsets does not cause a rebalance.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ impl Reports {
         self.bytes
     }
 
-    /// Keeps what a heartbeat reports, if that fits into the memory for members (I14).
+    /// Keeps the offsets that a heartbeat reports, if they fit into the memory budget for members (I14).
     pub(super) fn update(&mut self, shared: &mut Shared, member: &Str, beat: &StreamsHeartbeat) {
         if beat.is_join() {
             self.remove(shared, member);
@@ -82,7 +82,7 @@ impl Reports {
         report.unwrap_or_default()
     }
 
-    /// Panics unless every report is of a member, and is charged.
+    /// Panics unless every report belongs to a member and is included in the byte count.
     pub(super) fn check_invariants(&self, is_member: impl Fn(&Str) -> bool) {
         assert!(self.members.keys().all(is_member), "a report has no member");
         let weights = self.members.values().map(Report::weight);
@@ -90,7 +90,8 @@ impl Reports {
     }
 }
 
-/// Reads one list of a heartbeat, and keeps nothing of the request's buffer.
+/// Converts a heartbeat's list of task offsets. The ids are copied, so that the result does not keep the request's
+/// buffer alive.
 pub(super) fn read(list: Vec<TaskOffset>) -> Result<TaskOffsets, Refusal> {
     let mut offsets = TaskOffsets::new();
     for entry in list {

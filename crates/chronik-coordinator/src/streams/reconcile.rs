@@ -1,26 +1,26 @@
 //! Reconciliation: one step of a member towards its target assignment, as in a consumer group.
 //!
-//! Keeps I10: a member gets an active task only when no other member has it as active, and any task only
-//! when no other member of its process has it, because they share a state directory. A task whose role
-//! changes stays with its member, so that the client keeps its stores open: a standby until the task is
-//! free, and an active task as a standby while it is being revoked.
+//! Keeps I10: a member gets an active task only when no other member has it as active. It gets a task in any role only
+//! when no other member of its process has that task, because they share a state directory. A task whose role changes
+//! stays with its member, so that the client keeps its stores open. A task that is promoted remains a standby until the
+//! active task is free, and a task that is demoted is assigned as a standby while its active role is being revoked.
 
 use chronik_protocol::Str;
 
 use super::state::{Current, Held, Role, State, Task, Tasks};
 
-/// A member as its heartbeat finds it.
+/// The state of a member at the time of its heartbeat.
 pub(super) struct Position<'a> {
-    /// The id under which its target and its tasks are stored.
+    /// The id under which the member's target and current assignments are stored.
     pub(super) id: &'a Str,
     pub(super) process: &'a Str,
     pub(super) current: &'a Current,
-    /// Without it, the member still owns what it had.
+    /// The tasks that the heartbeat reports as owned. `None` means that they have not changed.
     pub(super) owned: Option<&'a Tasks>,
 }
 
 impl State {
-    /// The member's next assignment, if it changes.
+    /// Returns the member's next assignment, or `None` if it does not change.
     pub(super) fn reconcile(&self, member: &Position<'_>) -> Option<Current> {
         let (current, epoch) = (member.current, self.assignment_epoch());
         if current.is_reconciled(epoch)
@@ -69,7 +69,8 @@ fn role_of(held: &Held, task: &Task) -> Option<Role> {
     held.get(task).map(|(role, _)| *role)
 }
 
-/// Whether the member still has one of the tasks that it must revoke, in another role than it may keep.
+/// Whether the member still owns a task that it must revoke. A task that it holds in the role that `assigned` allows
+/// does not count.
 fn owns_any(owned: Option<&Tasks>, revoking: &Held, assigned: &Held) -> bool {
     let owns = |task| {
         let role = owned.map(|owned| owned.get(task).copied());

@@ -36,13 +36,14 @@ const STABLE: i8 = 1;
 const UNREVOKED_TASKS: i8 = 2;
 const UNRELEASED_TASKS: i8 = 3;
 
-/// Decodes a record whose type has been read from `key`. `None` if it is not of a Streams group.
+/// Decodes a record whose type has been read from `key`. Returns `None` if the type does not belong to a Streams group.
 pub(crate) fn read(
     record_type: i16,
     key: &mut Decoder,
     value: Option<&Bytes>,
 ) -> Result<Option<(Str, Change)>, ReplayError> {
-    // The state keeps slices of the value, which must not keep a whole read of the log in memory.
+    // The value is copied because the state keeps slices of it, which would otherwise keep the whole read buffer in
+    // memory.
     let value = value.map(|value| Bytes::copy_from_slice(value));
     let value = value.as_ref();
     Ok(Some(match record_type {
@@ -146,7 +147,7 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
     }
 }
 
-/// Groups the sorted tasks that have a role by subtopology.
+/// Selects the tasks with the given role and groups them by subtopology. `tasks` must be sorted.
 pub(super) fn by_subtopology<'a>(
     tasks: impl Iterator<Item = (&'a Task, Role)>,
     role: Role,

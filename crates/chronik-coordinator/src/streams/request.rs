@@ -1,4 +1,4 @@
-//! StreamsGroupHeartbeat, and the checks that need no group.
+//! The StreamsGroupHeartbeat request, and the validation that does not depend on the group's state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use crate::membership::current::STATIC_LEAVE_EPOCH;
 /// A valid StreamsGroupHeartbeat, v0-1.
 #[derive(Clone, PartialEq, Debug)]
 pub struct StreamsHeartbeat {
-    /// Without its topology, tasks and offsets. A field that is null has not changed since the last heartbeat.
+    /// The request without its topology, tasks and offsets. A null field has not changed since the last heartbeat.
     pub(super) request: Box<StreamsGroupHeartbeatRequest>,
     pub(super) version: i16,
     client: Client,
-    /// Present exactly if the member joins.
+    /// The topology, which is present if and only if the member is joining.
     pub(super) topology: Option<Arc<Topology>>,
     /// The tasks that the member reports as its own.
     pub(super) owned: Option<Tasks>,
@@ -86,13 +86,13 @@ impl StreamsHeartbeat {
         self.request.shutdown_application
     }
 
-    /// What the member declares with this heartbeat, if it declared `before` until now.
+    /// Returns the member's metadata after this heartbeat. `before` is its previous metadata.
     pub(super) fn declared(&self, before: Option<&Member>) -> Member {
         let request = &self.request;
-        // A join is complete, so a restarted instance inherits nothing.
+        // A join request contains all fields, so a restarted instance inherits nothing from its previous metadata.
         let before = before.filter(|_| !self.is_join()).cloned();
         let mut member = before.unwrap_or_else(|| Member {
-            // The schema's default for these is the empty string.
+            // These fields are set explicitly because the schema's default for them is the empty string.
             instance_id: None,
             rack_id: None,
             ..Member::default()

@@ -1,4 +1,4 @@
-//! The response to a heartbeat, from the state after its records.
+//! Builds the response to a heartbeat from the group's state after the heartbeat's records are replayed.
 
 use std::collections::BTreeMap;
 
@@ -45,8 +45,8 @@ impl From<Refusal> for Response {
 }
 
 impl StreamsGroup {
-    /// The response, and the internal topics that the shell should create. If there are any, their
-    /// status is the last.
+    /// Returns the response, and the missing internal topics that the server should create. If topics are missing, the
+    /// last status in the response reports them.
     pub(crate) fn respond(
         &mut self,
         shared: &Shared,
@@ -72,7 +72,8 @@ impl StreamsGroup {
         response.task_offset_interval_ms = TASK_OFFSET_INTERVAL_MS;
         response.acceptable_recovery_lag = ACCEPTABLE_RECOVERY_LAG;
         response.status = Some(self.statuses(shared, now, beat, &layout));
-        // A member that reports other tasks may have missed a response that left its epoch as it was.
+        // If a member reports tasks that differ from its assignment, it may have missed a response that did not change
+        // its epoch.
         let owns_others = beat.owned.as_ref().is_some_and(|owned| {
             let assigned = current
                 .assigned
@@ -190,7 +191,7 @@ impl StreamsGroup {
     }
 }
 
-/// The partitions that the tasks with a role read, by topic. `count` gives a topic's partition count.
+/// Returns the source partitions of the tasks with the given role, by topic. `count` gives a topic's partition count.
 pub(super) fn source_partitions(
     sources: &BTreeMap<&Str, Vec<&Str>>,
     held: &Held,

@@ -17,7 +17,7 @@ use crate::membership::state;
 pub(super) type State = state::State<Streams>;
 pub(crate) type Change = state::Change<Streams>;
 
-/// One partition of the inputs of a subtopology.
+/// A Streams task, which processes one partition of a subtopology's source topics.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct Task {
     pub(super) subtopology: Str,
@@ -60,7 +60,7 @@ impl Topology {
         Self { value, readers }
     }
 
-    /// With its layout.
+    /// An estimate of the memory that the topology and its layout use, in bytes.
     pub(super) fn weight(&self) -> usize {
         let weights = self.value.subtopologies.iter().map(|it| {
             let internal = it
@@ -80,12 +80,12 @@ impl Topology {
     }
 }
 
-/// What a group epoch depends on besides the members.
+/// The inputs other than the members whose change starts a new group epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Inputs {
-    /// Changes with the tasks and with the configuration of the assignor.
+    /// A hash of the tasks and of the assignor's configuration.
     pub(super) hash: i64,
-    /// The topology's epoch, if all its topics are as it needs them.
+    /// The topology's epoch, if all its topics exist with the required partition counts.
     pub(super) validated: Option<i32>,
 }
 
@@ -127,8 +127,9 @@ impl State {
         self.extras.get(&()).map(Arc::as_ref)
     }
 
-    /// Changes when the endpoint or the tasks of a member with an endpoint do; 0 if none has one. It is
-    /// derived from the stored state, so it survives a change of the coordinator.
+    /// The endpoint information epoch. It changes whenever a member with an endpoint gets a different endpoint or
+    /// different tasks, and is 0 if no member has an endpoint. It is derived from the stored state, so it survives a
+    /// coordinator failover.
     pub(super) fn endpoints_epoch(&self) -> i32 {
         let hash = self.inputs().map_or(0, |it| it.hash.unsigned_abs());
         match self.index.endpoints {

@@ -15,11 +15,12 @@ use crate::group::refusal::Refusal;
 use crate::group::shared::Shared;
 
 impl StreamsGroup {
-    /// When the initial delay and `streams.assignment.interval.ms` allow the next assignment.
+    /// The earliest time of the next assignment, given the initial rebalance delay and
+    /// `streams.assignment.interval.ms`.
     pub(super) fn assignment_time(&self, shared: &Shared, now: Now) -> Instant {
         let timing = shared.cluster.timing(GroupProtocol::Streams, &self.id);
         let wait = self.state.target_epoch.map_or(Duration::ZERO, |target| {
-            // The wall clock of another coordinator may have been ahead.
+            // The difference is absolute because the wall clock of the previous coordinator may have been ahead.
             let elapsed = now.wall.as_millis().abs_diff(target.at.as_millis());
             timing
                 .assignment_interval
@@ -30,10 +31,10 @@ impl StreamsGroup {
 }
 
 impl Draft<'_> {
-    /// Starts a new group epoch if there is a reason for one or the tasks have changed.
+    /// Starts a new group epoch if a rebalance is needed or the tasks have changed.
     pub(super) fn advance_epoch(&mut self, layout: &Layout) {
         let config = self.shared.cluster.streams_config(&self.outcome.group);
-        // It is stored. A coordinator that computes it differently causes one rebalance.
+        // This hash is stored, so a coordinator that computes it differently causes one rebalance.
         let hash = Seeded(0).hash_one((&layout.tasks, config.standby_replicas, &config.rack_tags));
         let topology = self.state.topology().filter(|_| layout.problem.is_none());
         let inputs = Inputs {
@@ -43,7 +44,7 @@ impl Draft<'_> {
         self.advance_epoch_with(inputs, "the topics or the group's configuration changed");
     }
 
-    /// Stores the targets that differ from the stored ones.
+    /// Computes the target assignment if it is stale, and stores the members' targets that have changed.
     pub(super) fn assign(&mut self, layout: &Layout) -> Result<(), Refusal> {
         if !self.state.is_target_stale() {
             return Ok(());

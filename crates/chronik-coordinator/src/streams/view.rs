@@ -1,4 +1,4 @@
-//! A Streams group as StreamsGroupDescribe shows it, and as a group of consumers of its source topics.
+//! Describes a Streams group for StreamsGroupDescribe, or as a consumer group that reads the topology's source topics.
 
 use chronik_protocol::Str;
 use chronik_protocol::generated::consumer_group_describe_response as consumers;
@@ -75,7 +75,8 @@ impl StreamsGroup {
         }
     }
 
-    /// Each member is assigned the source partitions of its active tasks.
+    /// Describes the group as a consumer group in which each member is assigned the source partitions of its active
+    /// tasks.
     pub(crate) fn describe_as_consumers(&self, shared: &Shared) -> consumers::DescribedGroup {
         let sources = self.sources_by_subtopology();
         let count = |topic: &Str| shared.cluster.topic(topic).map(|(_, count)| count);

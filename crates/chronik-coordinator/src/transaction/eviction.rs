@@ -1,8 +1,8 @@
-//! Chooses the transactional ids to remove early when their memory is nearly used up.
+//! Chooses transactional ids to evict before they expire, when their memory budget is nearly used up.
 //!
-//! The budget belongs to the node, so each shard reports its [`Holdings`], and one [`EvictionPlan`] is made
-//! for all of them. It takes the longest idle ids of the owner that holds most. An owner with less than half
-//! of the largest holding loses nothing, so one application cannot push out the ids of the others.
+//! The budget belongs to the node, so each shard reports its [`Holdings`], and one [`EvictionPlan`] covers all shards.
+//! The plan evicts the longest idle ids of the owner that uses the most memory. An owner that uses less than half as
+//! much as the largest owner loses no ids, so one application cannot push out the ids of the others.
 
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -14,7 +14,7 @@ use chronik_types::{Principal, Timestamp};
 pub struct Owner(pub(super) i64);
 
 impl Owner {
-    /// The hash is 64-bit FNV-1a. It is stored, so it must not change.
+    /// Hashes the principal's name with 64-bit FNV-1a. The hash is stored, so the algorithm must not change.
     pub fn of(principal: &Principal) -> Self {
         if *principal == Principal::anonymous() {
             return Self::default();
@@ -36,7 +36,8 @@ struct Holding {
     idle: Vec<(Timestamp, usize)>,
 }
 
-/// For each owner that loses ids, the last use of the newest of them.
+/// The ids to evict, given as a cutoff for each affected owner: idle ids that were last used at or before the cutoff
+/// are evicted.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct EvictionPlan {
     cutoffs: BTreeMap<Owner, Timestamp>,
@@ -86,7 +87,7 @@ impl Holdings {
 }
 
 impl EvictionPlan {
-    /// The bytes that it frees at least, unless ids are used again meanwhile.
+    /// The minimum number of bytes that the plan frees, unless some of its ids are used again before they are evicted.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }

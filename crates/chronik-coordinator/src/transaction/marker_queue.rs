@@ -6,18 +6,20 @@
 //!           └───────────────┴──────── delayed ◄──────┘
 //! ```
 //!
-//! A marker is retried until it is written (I8), and never has two attempts in flight. Each
-//! destination has its own limit of batches in flight, and retries have a separate one, so a node
-//! that does not respond holds up no others. A batch ends with its slowest partition. Absent: sending, which is the caller's.
+//! A marker is retried until it is written (I8), and never has two attempts in flight. Each destination has its own
+//! limit of batches in flight, with a separate limit for retries, so an unresponsive node does not delay the markers
+//! for other nodes. A batch completes only when its slowest partition does. Absent: sending the batches, which the
+//! caller does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use chronik_types::{ErrorCode, Instant, NodeId, TopicPartition, TransactionMarker};
 
-/// Batches in flight in one lane. More markers wait, and then share a batch.
+/// The maximum number of batches in flight per lane (the first attempts or the retries for one destination). Further
+/// markers wait, and then share a batch.
 const IN_FLIGHT_MAX: usize = 16;
-/// Partitions in one batch.
+/// The maximum number of partitions in one batch.
 const BATCH_MAX: usize = 1024;
 /// The first backoff, which doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
@@ -26,7 +28,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Identifies a prepared transaction on this node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct MarkerKey {
-    /// The caller's number for one term of one shard.
+    /// A number, chosen by the caller, that identifies one shard during one leader epoch.
     pub source: u64,
     /// The transaction's sequence number in that shard.
     pub sequence: u64,
@@ -37,7 +39,7 @@ pub struct MarkerKey {
 pub enum Destination {
     /// The partition's leader.
     Leader(NodeId),
-    /// The metadata lacks the partition. The caller confirms that it was deleted.
+    /// The partition is not in the metadata. The caller must confirm that it was deleted.
     Deleted,
 }
 
@@ -73,11 +75,11 @@ struct Lane {
     in_flight: usize,
 }
 
-/// Markers for one destination. The caller returns it with [`MarkerQueue::finish`].
+/// Markers for one destination. The caller must pass the batch back to [`MarkerQueue::finish`].
 #[derive(Debug)]
 pub struct MarkerBatch {
     lane: LaneKey,
-    /// Sorted by transaction.
+    /// The markers to write, sorted by transaction.
     writes: Vec<Write>,
 }
 
@@ -130,7 +132,7 @@ impl MarkerQueue {
         self.remaining.retain(|key, _| key.source != source);
     }
 
-    /// Leaders may have changed: every marker that is not in flight is routed again, without backoff.
+    /// Routes every marker that is not in flight again, without backoff, because leaders may have changed.
     pub fn metadata_changed(&mut self) {
         for lane in self.lanes.values_mut() {
             self.unrouted.extend(lane.queued.drain(..));
@@ -178,8 +180,8 @@ impl MarkerQueue {
         batches
     }
 
-    /// Takes the result of a batch: a code for each of [`MarkerBatch::partitions`], or none at all if
-    /// it was abandoned. Returns the number of markers that will be retried.
+    /// Handles the result of a batch. `codes` has an error code for each of [`MarkerBatch::partitions`], or is empty if
+    /// the batch was abandoned. Returns the number of markers that will be retried.
     pub fn finish(&mut self, now: Instant, batch: MarkerBatch, codes: &[ErrorCode]) -> usize {
         let lane = self.lanes.get_mut(&batch.lane);
         lane.expect("lanes are never removed").in_flight -= 1;
@@ -189,7 +191,8 @@ impl MarkerQueue {
                 continue;
             };
             match codes.get(index) {
-                // A partition that has a later epoch of the producer will never take this marker.
+                // INVALID_PRODUCER_EPOCH counts as written, because a partition that has seen a later producer epoch
+                // will never accept this marker.
                 Some(ErrorCode::None | ErrorCode::InvalidProducerEpoch) => {
                     *remaining -= 1;
                     if *remaining == 0 {
@@ -215,7 +218,7 @@ impl MarkerQueue {
         std::mem::take(&mut self.written)
     }
 
-    /// When [`Self::take_batches`] has a retry, at the earliest.
+    /// The earliest time at which [`Self::take_batches`] may return a retry.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.delayed.keys().next().copied()
     }

@@ -1,4 +1,4 @@
-//! What the log holds for one transactional id.
+//! The metadata that `__transaction_state` stores for one transactional id.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use chronik_types::{
 
 use super::eviction::Owner;
 
-/// The last epoch that a producer is given. The one after it is only for markers.
+/// The highest epoch that a producer is given. The next epoch is reserved for markers.
 pub(super) const EPOCH_MAX: ProducerEpoch = ProducerEpoch::new(i16::MAX - 1);
 
 /// A producer id with its epoch.
@@ -84,27 +84,27 @@ impl TransactionState {
 pub struct TransactionMetadata {
     /// The current producer; in the prepare states, the id and epoch of the markers.
     pub producer: Producer,
-    /// The id and epoch before the last bump, while their holder may still ask for the current ones.
-    /// `None` once a transaction has started, and if the bump fenced that producer.
+    /// The id and epoch before the last bump, kept while their producer may still retry to get the current ones. `None`
+    /// once a transaction has started, or if the bump fenced that producer.
     pub previous: Option<Producer>,
-    /// Replaces `producer` when the markers are written. Only in the prepare states.
+    /// The id and epoch that replace `producer` once the markers are written. Set only in the prepare states.
     pub next: Option<Producer>,
     /// The producer's `transaction.timeout.ms`.
     pub timeout: Duration,
     /// The state.
     pub state: TransactionState,
-    /// Empty unless the state is open.
+    /// The partitions of the transaction. Empty unless the transaction is open.
     pub partitions: BTreeSet<TopicPartition>,
     /// When the latest transaction started.
     pub started: Option<Timestamp>,
-    /// When the state last changed or EndTxn was repeated; the transactional id expires by it.
+    /// When the state last changed or EndTxn was retried. The expiration of the transactional id counts from this time.
     pub updated: Timestamp,
-    /// The protocol of the request that last changed the state.
+    /// The transaction protocol version of the request that last changed the state.
     pub version: TransactionVersion,
     /// The principal that the id's memory counts against.
     pub owner: Owner,
-    /// Its producer id in the cluster that it was imported from. Until InitProducerId, `producer` is that id with
-    /// [`ProducerId::IMPORTED_BIT`], which can write nothing.
+    /// For an imported transactional id, its producer id in the source cluster. Until InitProducerId, `producer` has
+    /// that id with [`ProducerId::IMPORTED_BIT`] set, and such an id cannot write.
     pub source_id: Option<ProducerId>,
 }
 
@@ -126,7 +126,7 @@ impl TransactionMetadata {
     pub(super) fn memory_bytes(&self, transactional_id: &str) -> usize {
         /// The entry, its share of the map's nodes, and its timer.
         const ENTRY_BYTES: usize = 320;
-        /// A partition here and in the marker queue.
+        /// The memory for one partition, in this entry and in the marker queue.
         const PARTITION_BYTES: usize = 96;
         let mut topics: Vec<_> = self.partitions.iter().map(|p| &p.topic).collect();
         topics.dedup();

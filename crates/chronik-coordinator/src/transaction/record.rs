@@ -5,10 +5,11 @@
 //! value: i16 version, TransactionLogValue; none is a tombstone
 //! ```
 //!
-//! Versions 0 and 1 are read, and version 1 is written. The format has no field for the previous
-//! epoch, so it is derived: one below the current epoch if the producer id is the same, and otherwise
-//! the last epoch of the previous id. The tagged field 10000, the hash of the owner, is Chronik's own
-//! and is written from level 6 of `chronik.version` on, and 10001, the producer id of an imported id, from level 14 on.
+//! Versions 0 and 1 are read, and version 1 is written. The format has no field for the previous epoch, so it is
+//! derived: one below the current epoch if the producer id is the same, and otherwise the last epoch of the previous
+//! id. Two tagged fields are Chronik's own. Field 10000, the hash of the owner, is written from level 6 of
+//! `chronik.version` on. Field 10001, the source producer id of an imported transactional id, is written from level 14
+//! on.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -100,7 +101,7 @@ fn from_value(value: TransactionLogValue) -> Result<TransactionMetadata, ReplayE
     let mut partitions = BTreeSet::new();
     let topics = value.transaction_partitions.filter(|_| state.is_open());
     for listed in topics.unwrap_or_default() {
-        // No partition of such a name can wait for a marker.
+        // A topic with an invalid name cannot exist, so its partitions need no marker.
         let Ok(topic) = TopicName::new(&listed.topic) else {
             continue;
         };

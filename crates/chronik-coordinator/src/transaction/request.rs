@@ -14,7 +14,7 @@ use super::metadata::{Producer, TransactionMetadata, TransactionState};
 /// A request to a shard.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// From a producer, or from a partition leader on its behalf.
+    /// A request from a producer, or from a partition leader on the producer's behalf.
     Producer(ProducerRequest),
     /// DescribeTransactions, for one transactional id.
     Describe(Str),
@@ -22,14 +22,15 @@ pub enum Request {
     List(ListFilter),
     /// Removes one batch of the ids that the plan includes.
     Evict(EvictionPlan),
-    /// Waits for prepared transactions. It changes nothing, so it can be repeated if its response is lost.
+    /// Waits until there are prepared transactions and returns them. The request changes nothing, so it can be repeated
+    /// if its response is lost.
     TakeMarkers {
-        /// The last sequence number that the caller has; 0 at first.
+        /// The last sequence number that the caller has received, or 0 in the first request.
         after: u64,
     },
-    /// Every partition of a prepared transaction has its marker.
+    /// Reports that the marker of a prepared transaction has been written to all its partitions.
     MarkersWritten {
-        /// From [`PreparedTransaction::sequence`].
+        /// The transaction's [`PreparedTransaction::sequence`].
         sequence: u64,
     },
 }
@@ -41,9 +42,9 @@ pub struct ProducerRequest {
     pub transactional_id: Str,
     /// What to do.
     pub operation: Operation,
-    /// A producer id that was never used, after [`Reply::NeedsProducerId`].
+    /// A newly allocated producer id. It is set when the request is repeated after [`Reply::NeedsProducerId`].
     pub unused_id: Option<ProducerId>,
-    /// The caller, who becomes the id's owner with [`Operation::Init`].
+    /// The caller's principal. [`Operation::Init`] makes it the owner of the transactional id.
     pub owner: Owner,
 }
 
@@ -54,79 +55,79 @@ pub enum Operation {
     Init {
         /// The producer's `transaction.timeout.ms`.
         timeout_ms: i32,
-        /// The id and epoch of a running producer that asks for a new epoch (KIP-360).
+        /// The current id and epoch of a running producer that requests a new epoch (KIP-360).
         expected: Option<Producer>,
     },
     /// Adds partitions to the transaction, and starts it if necessary.
     Add {
-        /// The caller.
+        /// The caller's producer id and epoch.
         producer: Producer,
         /// The partitions.
         partitions: Vec<TopicPartition>,
-        /// The caller's protocol.
+        /// The caller's transaction protocol version.
         version: TransactionVersion,
     },
     /// Checks which partitions are in the ongoing transaction.
     Verify {
-        /// The caller.
+        /// The caller's producer id and epoch.
         producer: Producer,
         /// The partitions.
         partitions: Vec<TopicPartition>,
     },
-    /// Takes over the id's last transaction from another cluster, so that its producer can repeat EndTxn.
+    /// Imports the id's last transaction from another cluster, so that its producer can repeat EndTxn here.
     Import {
-        /// As that cluster has it.
+        /// The producer id and epoch in the source cluster.
         producer: Producer,
-        /// `None` if the producer has begun no transaction.
+        /// The result of the last transaction, or `None` if the producer has not begun one.
         result: Option<TransactionResult>,
         /// When the transaction began.
         started: Option<Timestamp>,
     },
     /// EndTxn.
     End {
-        /// The caller.
+        /// The caller's producer id and epoch.
         producer: Producer,
         /// Commit or abort.
         result: TransactionResult,
-        /// The caller's protocol.
+        /// The caller's transaction protocol version.
         version: TransactionVersion,
     },
 }
 
-/// Which transactional ids to list. `None` matches all.
+/// Selects the transactional ids to list. A field that is `None` matches all ids.
 #[derive(Clone, Debug, Default)]
 pub struct ListFilter {
-    /// Those in one of these states.
+    /// Matches ids in one of these states.
     pub states: Option<BTreeSet<TransactionState>>,
-    /// Those with one of these producer ids.
+    /// Matches ids with one of these producer ids.
     pub producer_ids: Option<BTreeSet<ProducerId>>,
-    /// Those whose latest transaction started longer ago than this. As in Kafka, an id without a
-    /// transaction matches.
+    /// Matches ids whose latest transaction started longer ago than this. As in Kafka, an id without a transaction also
+    /// matches.
     pub longer_than: Option<Duration>,
 }
 
 /// A shard's response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// To `Init` and `End`: what the producer continues with.
+    /// The response to `Init` and `End`: the id and epoch that the producer must use from now on.
     Producer(Producer),
-    /// To `Import`: false if the id was used here since.
+    /// The response to `Import`. False if the import was skipped because the id is in use in this cluster.
     Imported(bool),
-    /// To `Add` and `MarkersWritten`.
+    /// The response to `Add` and `MarkersWritten`.
     Done,
-    /// To `Verify`: for each partition, whether it is in the transaction.
+    /// The response to `Verify`: for each partition, whether it is in the transaction.
     Verified(Vec<bool>),
-    /// To `Describe`.
+    /// The response to `Describe`.
     Described(Box<TransactionMetadata>),
-    /// To `List`.
+    /// The response to `List`.
     Listed(Vec<ListedTransaction>),
-    /// To `Evict`: the number of ids that were removed; 0 once none is left.
+    /// The response to `Evict`: the number of ids that were removed, which is 0 once the plan is complete.
     Evicted(usize),
-    /// To `TakeMarkers`, in the order of their sequence numbers.
+    /// The response to `TakeMarkers`: the prepared transactions, ordered by sequence number.
     Markers(Vec<PreparedTransaction>),
-    /// Nothing was done: repeat the request with [`ProducerRequest::unused_id`].
+    /// The request had no effect. The caller must repeat it with [`ProducerRequest::unused_id`] set.
     NeedsProducerId,
-    /// Nothing was done: the memory budget of transactions is used up.
+    /// The request had no effect, because the memory budget for transactions is used up.
     MemoryFull,
     /// The request failed.
     Failed(ErrorCode),
@@ -137,16 +138,16 @@ pub enum Reply {
 pub struct ListedTransaction {
     /// The transactional id.
     pub transactional_id: Str,
-    /// Its producer id.
+    /// The current producer id.
     pub producer_id: ProducerId,
-    /// Its state.
+    /// The state of the latest transaction.
     pub state: TransactionState,
 }
 
 /// A transaction whose prepare record is committed, so that its markers may be written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PreparedTransaction {
-    /// Counts the prepared transactions of a shard since it was loaded, from 1.
+    /// Numbers the prepared transactions of a shard, starting at 1 when the shard is loaded.
     pub sequence: u64,
     /// The transactional id.
     pub transactional_id: Str,
@@ -154,23 +155,23 @@ pub struct PreparedTransaction {
     pub producer: Producer,
     /// Commit or abort.
     pub result: TransactionResult,
-    /// The protocol of the markers.
+    /// The transaction protocol version of the markers.
     pub version: TransactionVersion,
     /// The partitions that need a marker.
     pub partitions: Vec<TopicPartition>,
-    /// Why it ends.
+    /// Why the transaction ends.
     pub cause: EndCause,
 }
 
 /// Why a transaction ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EndCause {
-    /// Its producer sent EndTxn.
+    /// The producer sent EndTxn.
     Requested,
-    /// It was open for longer than its timeout.
+    /// The transaction was open for longer than its timeout.
     TimedOut,
-    /// InitProducerId replaced its producer or its epoch.
+    /// InitProducerId replaced the transaction's producer or bumped its epoch.
     Fenced,
-    /// An earlier coordinator prepared it.
+    /// An earlier coordinator prepared the transaction.
     Loaded,
 }

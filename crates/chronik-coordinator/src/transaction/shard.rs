@@ -1,11 +1,11 @@
 //! The transactional ids of one partition of `__transaction_state`.
 //!
-//! The metadata changes only by records that were appended (I8). Timers, waiting requests and the
-//! progress of markers are soft state, which a new coordinator derives from the metadata.
+//! The metadata changes only through records that have been appended (I8). Timers, waiting requests and the progress of
+//! markers are soft state, which a new coordinator derives from the metadata.
 //!
-//! A request that meets a prepared transaction waits for its markers instead of failing with
-//! CONCURRENT_TRANSACTIONS. It is then decided behind the complete record, without waiting for that
-//! record's commit. Absent: the rules of each request (`transitions`).
+//! A request for an id whose transaction is in a prepare state waits for the markers instead of failing with
+//! CONCURRENT_TRANSACTIONS. It is decided once the complete record is appended, without waiting for that record's
+//! commit. Absent: the rules for each request, which are in `transitions`.
 
 mod eviction;
 mod markers;
@@ -39,20 +39,21 @@ pub struct TransactionShard {
     counts: BTreeMap<TransactionState, usize>,
     memory: Charge,
     deadlines: Deadlines<Timer>,
-    /// Requests in order of arrival. No queue is empty, and each has a [`Timer::Resume`].
+    /// The waiting requests of each transactional id, in order of arrival. No queue is empty, and each has a
+    /// [`Timer::Resume`].
     waiting: BTreeMap<Str, VecDeque<Waiter>>,
     /// The transactions whose markers are not all written, by sequence number.
     prepared: BTreeMap<u64, (Str, EndCause)>,
     last_sequence: u64,
     /// The pending [`Request::TakeMarkers`], with its `after`.
     marker_request: Option<(Ticket, u64)>,
-    /// The last id that the running check for expired ids has passed.
+    /// The last id that the current scan for expired ids has checked.
     expiry_cursor: Option<Str>,
-    /// The ids whose newest record may be lost, until they get a new producer id.
+    /// The ids whose newest record may have been lost. An id stays in this set until it gets a new producer id.
     outdated: BTreeSet<Str>,
 }
 
-/// What a decision of a [`TransactionShard`] leads to once its records are appended.
+/// The effects of a [`TransactionShard`] decision, which are applied once its records are appended.
 #[derive(Debug, Default)]
 pub struct FollowUp {
     /// The content of the decision's records.
@@ -60,9 +61,9 @@ pub struct FollowUp {
     answer: Option<Answer<Reply>>,
     /// Why the transaction ends, if the change prepares one.
     cause: Option<EndCause>,
-    /// The InitProducerId that waits for the abort that it started.
+    /// The InitProducerId request that started this abort and waits for it to complete.
     fencing: Option<Waiter>,
-    /// Armed if the append fails.
+    /// The timer to arm if the append fails.
     retry: Option<(Timer, Instant)>,
 }
 
@@ -79,7 +80,7 @@ impl FollowUp {
         }
     }
 
-    /// The decision to write `changes`.
+    /// Encodes `changes` as the records of a decision.
     fn into_decision(self) -> Decision<Self> {
         let records = self.changes.iter().map(|(id, metadata)| {
             record::write(id, metadata.as_ref()).expect("the lengths of all names were checked")
@@ -92,8 +93,9 @@ impl FollowUp {
 }
 
 impl TransactionShard {
-    /// Called during a replay: the log has lost records here, which may have given a later epoch to any id so far. The
-    /// next InitProducerId of each gets a new producer id, so that no two producers share an epoch.
+    /// Called during a replay where the log has lost records. Those records may have given a later epoch to any id
+    /// replayed so far. So each of these ids gets a new producer id with its next InitProducerId, and no two producers
+    /// share an epoch.
     pub fn note_lost_records(&mut self) {
         self.outdated = self.entries.keys().cloned().collect();
     }
@@ -108,7 +110,7 @@ impl TransactionShard {
         self.counts.get(&state).copied().unwrap_or(0)
     }
 
-    /// Applies one record. Returns the state before it.
+    /// Applies one record, and returns the id's previous state.
     fn apply(&mut self, id: Str, after: Option<TransactionMetadata>) -> Option<TransactionState> {
         if let Some(after) = &after {
             self.memory.change(0, after.memory_bytes(&id));
@@ -136,7 +138,8 @@ impl TransactionShard {
         };
         match metadata.state {
             TransactionState::Ongoing => {
-                // From here on the monotonic clock counts, so that setting the clock has no effect.
+                // The remaining time is measured with the monotonic clock, so that changing the wall clock has no
+                // effect.
                 let started = metadata.started.filter(|_| !now.is_expiry_suspended);
                 let spent = elapsed(started.unwrap_or(now.wall), now.wall);
                 let deadline = now.instant + metadata.timeout.saturating_sub(spent);

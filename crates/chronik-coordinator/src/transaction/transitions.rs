@@ -1,7 +1,7 @@
-//! The rules for one transactional id: from its metadata and a request to the next metadata.
+//! The state transitions of one transactional id: computes the next metadata from the current metadata and a request.
 //!
-//! No request is decided in a prepare state; the shard holds it back. EndTxn in the second protocol,
-//! where a retry comes from the previous epoch:
+//! No request is decided in a prepare state, because the shard holds it back. The table shows EndTxn in transaction
+//! version 2, where a retry carries the previous epoch:
 //!
 //! | state | abort, retry | abort | commit, retry | commit |
 //! |---|---|---|---|---|
@@ -10,8 +10,9 @@
 //! | CompleteAbort | succeeds | new epoch | invalid state | invalid state |
 //! | CompleteCommit | invalid state | new epoch | succeeds | invalid state |
 //!
-//! In the first protocol the epoch stays, and a complete state accepts only its own result. Every
-//! epoch that a producer receives passes [`Rules::usable`], which rotates an exhausted producer id.
+//! In transaction version 1, EndTxn does not bump the epoch, and a complete state accepts only the result that it
+//! already has. Every epoch that a producer receives goes through [`Rules::usable`], which replaces a producer id whose
+//! epochs are exhausted.
 
 mod imported;
 
@@ -25,14 +26,15 @@ use super::eviction::Owner;
 use super::metadata::{Producer, TransactionMetadata, TransactionState};
 use super::request::{Operation, Reply};
 
-/// What a request that is not refused leads to.
+/// The effect of a request that is accepted.
 #[derive(Debug)]
 pub(super) enum Transition {
     /// The metadata stays as it is.
     Keep(Reply),
-    /// The response follows this record.
+    /// The shard writes this metadata and then sends the response.
     Write(TransactionMetadata, Reply),
-    /// This record aborts the ongoing transaction; the request is decided again after its markers.
+    /// The shard writes this metadata to abort the ongoing transaction, and decides the request again once the markers
+    /// are written.
     Fence(TransactionMetadata),
 }
 
@@ -41,9 +43,9 @@ pub(super) struct Rules {
     pub(super) now: Timestamp,
     pub(super) timeout_max: Duration,
     pub(super) owner: Owner,
-    /// A new producer id with its first epoch, if the request brought one.
+    /// A new producer id with its first epoch, if the request carries one.
     pub(super) unused: Option<Producer>,
-    /// Whether a lost record may have given out the epochs after the current one.
+    /// Whether a lost record may have given a producer an epoch after the current one.
     pub(super) is_outdated: bool,
 }
 
@@ -90,7 +92,7 @@ impl Rules {
         }
     }
 
-    /// `producer`, or a new producer id if its epoch is only for markers.
+    /// Returns `producer`, or a new producer id if its epoch is the last one, which is reserved for markers.
     fn usable(&self, producer: Producer) -> Result<Producer, Reply> {
         if producer.is_usable() {
             Ok(producer)
@@ -206,7 +208,8 @@ impl Rules {
                 metadata.next = Some(continued).filter(|next| *next != metadata.producer);
                 Ok(Transition::Write(metadata, Reply::Producer(continued)))
             }
-            // A write of this epoch may still be on its way; the new epoch fences it.
+            // An abort without an ongoing transaction still bumps the epoch, to fence any write of the old epoch that
+            // is still in flight.
             _ if bumps && result == TransactionResult::Abort => {
                 let continued = self.usable(current.producer.bumped())?;
                 metadata.producer = continued;
@@ -225,7 +228,8 @@ impl Rules {
         }
     }
 
-    /// EndTxn from the previous epoch: a retry, or the end of a transaction that has timed out.
+    /// Handles an EndTxn with the previous epoch. It is either a retry or ends a transaction that has already timed
+    /// out.
     fn end_again(
         &self,
         current: &TransactionMetadata,
@@ -247,10 +251,10 @@ impl Rules {
     }
 }
 
-/// The coordinator's own abort of an ongoing transaction. The producer may continue with the new
-/// epoch only if it is named as `previous`.
+/// Returns the metadata with which the coordinator itself aborts an ongoing transaction. The producer may continue with
+/// the new epoch only if it is passed as `previous`.
 ///
-/// The markers carry a new epoch whatever the producer's protocol, so they are of the second.
+/// The markers carry a bumped epoch whichever version the producer uses, so they have transaction version 2.
 pub(super) fn abort(
     current: &TransactionMetadata,
     previous: Option<Producer>,

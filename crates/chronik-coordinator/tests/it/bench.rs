@@ -1,4 +1,4 @@
-//! A shard with a log of its own and a clock that the test moves.
+//! A test harness: a group shard with an in-memory log and a clock that the test advances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use chronik_types::{
 };
 use proptest::test_runner::Config as ProptestConfig;
 
-/// The wall clock's start, so that it differs from the monotonic one.
+/// The wall clock's start time, chosen so that the wall clock differs from the monotonic clock.
 const WALL_START: i64 = 1_700_000_000_000;
 
 pub(crate) struct Bench {
@@ -37,9 +37,9 @@ pub(crate) struct Bench {
     pub(crate) log: Vec<Record>,
     /// The entries of `log` that are transactional or markers, by index. A marker has an empty record.
     kinds: BTreeMap<usize, BatchKind>,
-    /// Bytes of the largest batch that was appended.
+    /// The size of the largest appended batch, in bytes.
     pub(crate) largest_batch: usize,
-    /// What the next appends end with, until it is taken away.
+    /// While this is set, every append fails with this error.
     pub(crate) fail: Option<AppendFailed>,
     tickets: u64,
     answers: BTreeMap<Ticket, Answer<Reply>>,
@@ -93,7 +93,7 @@ pub(crate) fn static_consumer(instance: &str) -> JoinGroup {
     }
 }
 
-/// An assignor with a consumer's subscription.
+/// A JoinGroup protocol with this assignor name and a consumer subscription to `topics`.
 pub(crate) fn protocol(name: &str, topics: &[&str]) -> Protocol {
     let mut metadata = vec![0, 0];
     metadata.extend(u32::try_from(topics.len()).unwrap().to_be_bytes());
@@ -164,7 +164,7 @@ impl Bench {
         }
     }
 
-    /// Asks; the answer may come later.
+    /// Sends a request, and returns the ticket for its response, which may come later.
     pub(crate) fn ask(&mut self, request: Request) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
@@ -210,7 +210,7 @@ impl Bench {
         }
     }
 
-    /// Lets time pass, doing what is due when it is.
+    /// Advances the clock, and fires each timer at its deadline.
     pub(crate) fn pass(&mut self, time: Duration) {
         let end = self.now_ms + u64::try_from(time.as_millis()).unwrap();
         loop {
@@ -228,7 +228,7 @@ impl Bench {
         self.now_ms = self.now_ms.max(end);
     }
 
-    /// The coordinator is another, which has only the log. Who waited is told.
+    /// Simulates a failover: a new coordinator loads the log, and the old one responds to its waiting requests.
     pub(crate) fn restart(&mut self) {
         let mut next = GroupShard::new(self.settings.clone());
         let shard = std::mem::replace(&mut self.shard, GroupShard::new(self.settings.clone()));
@@ -283,7 +283,7 @@ impl Bench {
         kept
     }
 
-    /// Restarts from the compacted log, which then replaces the log. It must have no transactions.
+    /// Compacts the log and restarts from it. The log must not contain transactions.
     pub(crate) fn restart_compacted(&mut self) {
         assert!(self.kinds.is_empty());
         let kept = self.compacted().into_iter();
@@ -345,7 +345,7 @@ impl Bench {
         answer.reply
     }
 
-    /// From when on an answer that is there may be sent.
+    /// Returns when a response that the shard has produced may be sent: at once, or after the commit.
     pub(crate) fn after(&self, ticket: Ticket) -> After {
         self.answers[&ticket].after
     }
@@ -367,9 +367,9 @@ impl Bench {
         lines.collect()
     }
 
-    // Members.
+    // Requests of members.
 
-    /// Sends a JoinGroup, with another random id each time.
+    /// Sends a JoinGroup, with a different UUID for the new member id each time.
     pub(crate) fn send_join(&mut self, mut join: JoinGroup) -> Ticket {
         self.uuids += 1;
         let mut bytes = [self.uuids.to_be_bytes()[3]; 16];
@@ -378,7 +378,7 @@ impl Bench {
         self.ask(Request::JoinGroup(join))
     }
 
-    /// Joins without asking for an id first, and without looking at every invariant.
+    /// Joins without the MEMBER_ID_REQUIRED round trip, and skips the invariant checks.
     pub(crate) fn join_quietly(&mut self, join: JoinGroup) -> Ticket {
         self.quiet = true;
         let ticket = self.send_join(JoinGroup {
@@ -396,7 +396,7 @@ impl Bench {
         }
     }
 
-    /// Asks for an id as a client does that knows KIP-394.
+    /// Requests a member id, as a client with KIP-394 does.
     pub(crate) fn get_id(&mut self, join: JoinGroup) -> Str {
         let ticket = self.send_join(join);
         let reply = self.join_reply(ticket);
@@ -477,7 +477,7 @@ impl Bench {
         }
     }
 
-    /// Commits, and gives the error of the first partition.
+    /// Commits offsets, and returns the error code of the first partition.
     pub(crate) fn commit(&mut self, commit: OffsetCommit) -> ErrorCode {
         error(self.commit_reply(commit).topics[0].partitions[0].error_code)
     }
@@ -490,7 +490,7 @@ impl Bench {
         }
     }
 
-    /// Commits in a producer's transaction, and gives the error of the first partition.
+    /// Commits offsets in a producer's transaction, and returns the error code of the first partition.
     pub(crate) fn commit_in(&mut self, producer: i64, commit: OffsetCommit) -> ErrorCode {
         let ticket = self.ask(Request::TxnOffsetCommit(TxnOffsetCommit {
             producer_id: ProducerId::new(producer),
@@ -543,7 +543,7 @@ impl Bench {
         results.collect()
     }
 
-    /// A committed offset as OffsetFetch says it.
+    /// Returns the committed offset that OffsetFetch reports.
     pub(crate) fn fetch(&mut self, topic: &str, partition: i32) -> i64 {
         let ticket = self.ask(Request::OffsetFetch(OffsetFetch {
             member: None,
@@ -561,8 +561,7 @@ impl Bench {
         }
     }
 
-    /// Members `one`, `two`, ... in a stable group; the first given is the leader. Gives their
-    /// ids and the generation.
+    /// Forms a stable group from these members, with the first one as the leader. Returns their ids and the generation.
     pub(crate) fn stable(&mut self, joins: Vec<JoinGroup>) -> (Vec<Str>, i32) {
         let mut waiting = Vec::new();
         for join in joins {
@@ -572,7 +571,7 @@ impl Bench {
                 waiting.push(self.send_join(join));
             }
         }
-        // The initial delay, and its extension.
+        // Waits for the initial rebalance delay and one extension of it.
         self.pass(seconds(6));
         let replies: Vec<_> = waiting.into_iter().map(|t| self.join_reply(t)).collect();
         let generation = replies[0].generation_id;

@@ -1,4 +1,4 @@
-//! Consumer groups (KIP-848): what their tests share.
+//! Shared helpers for the tests of consumer groups (KIP-848).
 
 mod members;
 mod migration;
@@ -24,10 +24,10 @@ use chronik_types::{ChronikVersion, TopicId, Uuid};
 
 use crate::bench::{Bench, error};
 
-/// The names of the topics; the index plus one fills the id.
+/// The topic names. Each byte of a topic's id is its index plus one.
 const TOPICS: [&str; 3] = ["orders", "payments", "refunds"];
 
-/// Indexes into [`TOPICS`], with partitions.
+/// A set of partitions, each as (index into [`TOPICS`], partition number).
 type Partitions = BTreeSet<(usize, i32)>;
 
 #[derive(Debug)]
@@ -175,7 +175,7 @@ impl Bench {
         summary(&self.send_beat(beat))
     }
 
-    /// Members `a` with partitions 0 and 1 of `orders`, and `b` with 2 and 3, both in epoch 3.
+    /// Forms a stable group in epoch 3, in which `a` has partitions 0 and 1 of `orders` and `b` has 2 and 3.
     fn stable_pair(&mut self, b: Beat) {
         assert_eq!(self.beat(join("a")), "2 [0, 1, 2, 3]");
         assert_eq!(self.beat(b), "3 []");

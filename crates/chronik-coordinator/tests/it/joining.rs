@@ -18,7 +18,7 @@ fn a_member_with_more_than_a_thousand_protocols_is_refused() {
         requires_known_member_id: false,
         ..consumer("c")
     };
-    // Of a group that is to be made, and of one that is there.
+    // In the first round the group does not exist yet; in the second it does.
     for _ in 0..2 {
         let refused = bench.send_join(with(1_001));
         let told = error(bench.join_reply(refused).error_code);
@@ -84,7 +84,8 @@ fn a_new_member_extends_the_initial_delay_up_to_the_rebalance_timeout() {
         bench.pass(seconds(2));
         tickets.push(bench.send_join(join.clone()));
     }
-    // Joins at 0, 2 and 4 s: the delays end at 3, 6 and, as 7 s are allowed, at 7 s.
+    // Members join at 0, 2 and 4 s. The delay is extended at 3 and 6 s, and ends at 7 s because that is the rebalance
+    // timeout.
     bench.pass(Duration::from_millis(2_999));
     assert!(!bench.is_answered(tickets[0]));
     bench.pass(Duration::from_millis(1));
@@ -126,7 +127,7 @@ fn a_rebalance_waits_for_an_id_that_was_given_out() {
     let mut bench = Bench::new();
     let (ids, _) = bench.stable(vec![consumer("one")]);
     let pending = bench.get_id(consumer("two"));
-    // The leader joins again: it would be alone, but for the id.
+    // The leader rejoins. The rebalance would complete at once if it did not wait for the pending member id.
     let again = bench.send_join(JoinGroup {
         member: Some(ids[0].clone()),
         ..consumer("one")
@@ -225,7 +226,7 @@ fn the_protocol_that_all_support_and_most_prefer_is_chosen() {
     ];
     let tickets: Vec<_> = lists.iter().map(|l| bench.send_join(with(l))).collect();
     bench.pass(seconds(6));
-    // Two have roundrobin before sticky, one the other way; range is not for all.
+    // Two members prefer roundrobin and one prefers sticky. Not all members support range.
     for ticket in tickets {
         let reply = bench.join_reply(ticket);
         assert_eq!(reply.protocol_name, Some("roundrobin".into()));
@@ -301,7 +302,7 @@ fn who_does_not_join_again_within_the_rebalance_timeout_is_out() {
     let mut bench = Bench::new();
     let (ids, generation) = bench.stable(vec![consumer("one"), consumer("two")]);
     let (_, third) = bench.join_with_id(consumer("three"));
-    // Both live, but only the leader joins again.
+    // Both members keep their sessions alive, but only the leader rejoins.
     let first = bench.send_join(JoinGroup {
         member: Some(ids[0].clone()),
         ..consumer("one")
@@ -500,7 +501,7 @@ fn the_events_of_many_members_do_not_displace_the_latest_rebalances() {
 fn after_the_greatest_generation_comes_the_first() {
     let mut bench = Bench::new();
     let (ids, _) = bench.stable(vec![consumer("one")]);
-    // The record of the group, with the greatest generation in its place.
+    // Overwrites the generation in the group's record with `i32::MAX`.
     let mut record = bench.log.pop().unwrap();
     let mut value = record.value.take().unwrap().to_vec();
     let at = 2 + 2 + "consumer".len();

@@ -1,4 +1,4 @@
-//! LeaveGroup, and the groups that nobody is in: listed, described, deleted.
+//! LeaveGroup, and listing, describing and deleting groups.
 
 use chronik_coordinator::{JoinGroup, ListGroups, Reply, Request};
 use chronik_protocol::Str;

@@ -10,7 +10,7 @@ const GROUPS: usize = 1_000;
 const TOPICS: usize = 10;
 const PARTITIONS: usize = 100;
 
-/// Prints how long it takes: `--nocapture`, and `--release` for a figure that means something.
+/// Prints the load time. Run it with `--nocapture` to see the time, and with `--release` for a meaningful figure.
 #[test]
 fn a_million_offsets_are_loaded() {
     let records: Vec<_> = (0..PARTITIONS)
@@ -50,7 +50,8 @@ fn a_group_record_with_a_leader_and_no_members_loads_as_an_empty_group() {
     assert_eq!(shard.facts().empty, 1);
 }
 
-/// The worst order: each record is of another group than the one before.
+/// Encodes an offset commit record. The test replays these in the worst order, in which consecutive records belong to
+/// different groups.
 fn record(group: usize, topic: usize, partition: usize) -> (Bytes, Bytes) {
     let mut key = BytesMut::new();
     key.put_i16(1);

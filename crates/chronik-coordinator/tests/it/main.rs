@@ -1,4 +1,4 @@
-//! The coordinators from outside: requests, time and a log in, answers out.
+//! Black-box tests of the coordinators: they feed in requests, time and a log, and check the responses.
 
 mod bench;
 mod consumer;

@@ -1,4 +1,5 @@
-//! OffsetCommit, OffsetFetch, OffsetDelete: who may, what is kept, what is said.
+//! OffsetCommit, OffsetFetch and OffsetDelete: which clients may commit, which offsets are stored, and what the
+//! responses contain.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,7 +113,7 @@ fn what_is_not_committed_is_minus_one_without_an_error() {
         assert_eq!(part.metadata, Some(Str::EMPTY));
         assert_eq!(fetch(&mut bench, group, None).topics, []);
     }
-    // An offset of another topic of the name is none of this one's.
+    // An offset that was committed for another topic id with the same name is not returned.
     let mut named = commit("orders", 0, 5);
     named.topics[0].topic_id = id(1);
     bench.commit(named);
@@ -237,7 +238,7 @@ fn metadata_that_is_too_large_fails_its_partition_and_no_other() {
         leader_epoch: None,
         metadata: metadata.into(),
     };
-    // Kafka counts characters as Java does: four are twelve bytes here.
+    // Kafka limits the length in Java characters, so the four euro signs fit although they take twelve bytes.
     several.topics[0].partitions = vec![part(0, "four"), part(1, "5five"), part(2, "€€€€")];
     let reply = bench.commit_reply(several);
     let parts = reply.topics[0].partitions.iter();
@@ -309,7 +310,7 @@ fn a_commit_whose_records_are_too_large_makes_none_and_all_of_it_is_refused() {
     let told: Vec<_> = told.collect();
     assert_eq!(told, [ErrorCode::InvalidCommitOffsetSize; 200]);
     assert_eq!(bench.shard.facts().offsets, 0);
-    // The next request begins anew.
+    // The rejected commit does not affect the next request.
     many.topics[0].partitions.truncate(90);
     assert_eq!(bench.commit(many), ErrorCode::None);
     assert_eq!(bench.shard.facts().offsets, 90);
@@ -387,13 +388,13 @@ fn all_shards_share_one_room_and_a_shard_that_goes_gives_its_part_back() {
     let told = other.commit(large.clone());
     assert_eq!(told, ErrorCode::InvalidCommitOffsetSize);
     assert_eq!(room.used(), used);
-    // Members count, and are refused.
+    // Members count against the same budget, so this join is rejected.
     let mut heavy = consumer("c");
     heavy.client.host = "h".repeat(4_000).into();
     let ticket = other.send_join(heavy);
     let told = error(other.join_reply(ticket).error_code);
     assert_eq!(told, ErrorCode::GroupMaxSizeReached);
-    // What is there may move on, and the log is always taken in.
+    // Existing offsets can still be updated, and the log is always loaded regardless of the budget.
     assert_eq!(one.commit(large.clone()), ErrorCode::None);
     one.restart();
     assert_eq!(room.used(), used);
@@ -455,7 +456,7 @@ fn a_protocol_type_that_its_group_would_hold_uncharged_is_refused() {
 fn tombstones_leave_room_for_the_framing_of_their_batch() {
     let mut bench = Bench::new();
     for partition in 0..32 {
-        // Keys of 32 KiB: together just below what a batch may have.
+        // Each key has 32 KiB, so all keys together are just below the batch size limit.
         let mut one = commit("t", partition, 1);
         one.group = "g".repeat(32_757).into();
         assert_eq!(bench.commit(one), ErrorCode::None);
@@ -513,7 +514,7 @@ fn offsets_of_a_deleted_topic_go_in_batches_that_are_tried_again() {
     bench.pass(seconds(1));
     assert_eq!(bench.shard.facts().offsets, 1_501);
     bench.fail = None;
-    // A topic of that name made since has its own offsets.
+    // This commit is for a new topic with the same name, so it must survive the deletion.
     bench.commit(commit("orders", 0, 2));
     bench.pass(seconds(20));
     assert_eq!(bench.fetch("orders", 0), 2);
@@ -523,7 +524,8 @@ fn offsets_of_a_deleted_topic_go_in_batches_that_are_tried_again() {
     assert_eq!(bench.shard.facts().offsets, 2);
 }
 
-/// Offsets of `orders`: of partition 0 and 1 for the topics 1 and 2, of 2 for whichever.
+/// Commits three offsets of `orders`: partition 0 with topic id 1, partition 1 with topic id 2, and partition 2 without
+/// a topic id.
 fn of_two_topics(bench: &mut Bench) {
     for (partition, id) in [(0, Some(1)), (1, Some(2)), (2, None)] {
         let mut one = commit("orders", partition, 5);
@@ -544,7 +546,8 @@ fn the_offsets_of_a_deleted_topic_go_by_its_id_whenever_they_were_committed() {
     let mut earlier = bench.now();
     earlier.wall = Timestamp::from_millis(earlier.wall.as_millis() - 1);
     let deleted = [("orders".into(), id)];
-    // A clock that went back: the offset is of the topic all the same.
+    // The clock went back, so the deletion seems older than the commit. The topic id still identifies the offset to
+    // delete.
     bench.shard.topics_deleted(earlier, &deleted);
     bench.pass(seconds(1));
     assert_eq!(orders(&mut bench), [-1, 5, 5]);

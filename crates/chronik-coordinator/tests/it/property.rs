@@ -1,10 +1,9 @@
-//! Random histories of a few clients and two groups, against a naive model of what is promised.
+//! Checks random histories of a few clients and two groups against a naive model of the invariants.
 //!
-//! I9: what is committed is what was accepted, also by a shard that only replays the log; who is
-//! not in the generation commits nothing. I10: all members of a generation are told the same
-//! protocol and leader, an assignment has one owner, and comes from one SyncGroup of the leader.
-//! Of the committed records of an offset the last in the log counts, also after compaction. Every
-//! request gets a response.
+//! I9: the committed offsets are exactly the accepted commits, also on a shard that only replays the log, and a client
+//! outside the generation cannot commit. I10: all members of a generation receive the same protocol and leader, and
+//! each assignment has one owner and comes from one SyncGroup of the leader. The last committed record of an offset in
+//! the log wins, also after compaction. Every request gets a response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +21,8 @@ use crate::bench::{Bench, commit, consumer, error, protocol, seconds};
 const CLIENTS: usize = 6;
 const GROUPS: [&str; 2] = ["g", "h"];
 
-/// A generation of a group: (group, how often it was forgotten, generation).
+/// Identifies a generation as (group, incarnation of the group, generation id). The incarnation changes when the group
+/// is removed.
 type Generation = (usize, usize, i32);
 
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ enum Op {
     Crash {
         client: usize,
     },
-    /// The clients of a group behave: they join, wait, sync and live.
+    /// The clients of a group complete a normal rebalance: they join, wait and sync.
     Settle {
         group: usize,
         list: usize,
@@ -127,33 +127,34 @@ struct Client {
 
 struct World {
     bench: Bench,
-    /// Knows the log and nothing else.
+    /// A second shard that only replays the log.
     mirror: GroupShard,
     mirrored: usize,
     clients: Vec<Client>,
-    /// Accepted commits: (group, partition).
+    /// The accepted offsets, by (group, partition).
     committed: BTreeMap<(usize, i32), i64>,
-    /// The offsets of open transactions: (producer, group, partition). Offsets increase with the log.
+    /// The offsets of open transactions, by (producer, group, partition). A later record in the log has a higher
+    /// offset.
     pending: BTreeMap<(i64, usize, i32), i64>,
-    /// What members were told: protocol and leader. Without those of static members that took
-    /// over, who may be shown an old leader.
+    /// The protocol and leader that the members of each generation received. Static members that replaced another are
+    /// left out, because they may receive an old leader id.
     told: BTreeMap<Generation, (Option<Str>, Str)>,
-    /// The number of the leader's SyncGroup that members were given assignments of.
+    /// For each generation, the number of the leader's SyncGroup request from which the members' assignments came.
     assigned: BTreeMap<Generation, u64>,
-    /// How often each group was forgotten, and each coordinator replaced.
+    /// A counter for each group that increases whenever the group is found to be removed.
     lives: [usize; GROUPS.len()],
     restarts: usize,
     next: i64,
 }
 
-/// The first clients are of the first group; of each group one is static.
+/// Clients 0 to 3 belong to the first group, and the others to the second. Each group has one static instance id.
 fn group_of(client: usize) -> usize {
     usize::from(client >= 4)
 }
 
 fn instance_of(client: usize) -> Option<Str> {
     [0, 1, 4].contains(&client).then(|| match client {
-        // Two processes quarrel about one instance.
+        // Two processes compete for the same instance id.
         0 | 1 => "i".into(),
         _ => "j".into(),
     })
@@ -264,7 +265,7 @@ impl World {
 
     fn settle(&mut self, group: usize, list: usize) {
         let clients = (0..CLIENTS).filter(|client| group_of(*client) == group);
-        // Of the two that quarrel one stays away.
+        // Client 1 stays out, because it shares its instance id with client 0.
         let clients: Vec<_> = clients.filter(|client| *client != 1).collect();
         for _ in 0..2 {
             for client in &clients {
@@ -293,7 +294,8 @@ impl World {
             return;
         };
         let number = self.next();
-        // A coordinator that took over knows no generation but the last that was stored.
+        // After a failover the group may be back at its last stored generation, in which case the previous generation
+        // is not stale.
         let current = self.view(group).map(|v| v.generation);
         let stale = stale && current != Some(generation - 1);
         let members = self.view(group).map(|v| v.members).unwrap_or_default();
@@ -351,7 +353,7 @@ impl World {
         self.bench.reply(ticket);
     }
 
-    /// A commit of a client that may be in the generation, or in an earlier or later one.
+    /// Commits as a member, with the client's own generation or an earlier or later one.
     fn commit(&mut self, client: usize, later: i32, partition: i32) {
         let group = group_of(client);
         let Some(member) = self.clients[client].member.clone() else {
@@ -359,7 +361,8 @@ impl World {
         };
         let generation = self.clients[client].generation + later;
         let instance = instance_of(client);
-        // The rule, naively: a member, of this generation, while there is one.
+        // The naive rule: a known member of the current generation may commit, except while the group waits for its
+        // assignment.
         let allowed = self.view(group).is_some_and(|view| {
             let known = view.members.iter().find(|m| m.id == member);
             let known = known.is_some_and(|m| m.instance == instance);
@@ -480,12 +483,12 @@ impl World {
         }
     }
 
-    /// All who are told of a generation by one coordinator are told the same.
+    /// Checks that one coordinator sends the same protocol to all members of a generation.
     fn check_told(&mut self, client: usize, told: (Option<Str>, Str)) {
         let group = group_of(client);
         let life = self.lives[group] * 10_000 + self.restarts;
         let generation = self.clients[client].generation;
-        // A static leader has another id after a takeover.
+        // Static members are skipped, because a static leader gets a new member id when it is replaced.
         if group_of(client) == group && instance_of(client).is_none() {
             let key = (group, life, generation);
             let first = self.told.entry(key).or_insert_with(|| told.clone());
@@ -549,7 +552,7 @@ impl World {
         }
     }
 
-    /// A stable group is what the log says, and its assignment is of one SyncGroup.
+    /// Checks that a stable group matches the log, and that its assignment comes from a single SyncGroup.
     fn check_owners(&self, group: usize) {
         let Some(view) = self.view(group) else {
             return;
@@ -582,7 +585,7 @@ impl World {
         }
     }
 
-    /// Everybody falls silent: whoever waits is answered, and nothing is held any more.
+    /// Stops all clients, and checks that every waiting request gets a response and that no member memory remains.
     fn end(mut self) {
         self.bench.fail = None;
         self.bench.pass(seconds(7_200));
@@ -625,7 +628,7 @@ proptest! {
     }
 }
 
-/// `CHRONIK_COORDINATOR_CASES` asks for more.
+/// The number of cases, which `CHRONIK_COORDINATOR_CASES` overrides.
 fn cases() -> u32 {
     let asked = std::env::var("CHRONIK_COORDINATOR_CASES").ok();
     asked.map_or(400, |cases| cases.parse().unwrap())

@@ -1,4 +1,4 @@
-//! Retention (KIP-211): when offsets and groups go.
+//! Retention (KIP-211): when offsets and groups expire.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::bench::{Bench, commit, consumer, seconds};
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
 const CHECK: Duration = Duration::from_secs(600);
 
-/// Lets time pass in which the member lives and commits an offset of `beat`.
+/// Advances the clock by `time` while the member keeps its session alive with heartbeats.
 fn live(bench: &mut Bench, member: &Str, generation: i32, time: Duration) {
     let step = seconds(1_500);
     for _ in 0..time.as_secs().div_ceil(step.as_secs()) {
@@ -188,7 +188,7 @@ fn a_group_of_which_only_ids_were_asked_for_is_removed_once_they_are_void() {
 #[test]
 fn a_group_whose_offsets_were_deleted_while_it_had_members_goes_though_it_cannot_be_stored() {
     let mut bench = Bench::new();
-    // Made by a commit: no record says that the group exists.
+    // The group is created by a commit, so the log has no record of the group itself.
     bench.commit(commit("orders", 0, 1));
     let (id, ticket) = bench.join_with_id(consumer("one"));
     bench.pass(seconds(3));
@@ -237,7 +237,7 @@ fn after_a_long_shutdown_groups_have_a_whole_check_interval_to_return() {
     bench.pass(CHECK - seconds(1));
     assert_eq!(bench.fetch("orders", 0), 1);
     bench.pass(seconds(1));
-    // A later change of the coordinator does not begin the wait again.
+    // A later failover does not restart the grace period.
     bench.restart();
     bench.pass(seconds(60));
     assert_eq!(bench.fetch("orders", 0), -1);

@@ -1,4 +1,5 @@
-//! Share groups (KIP-932): their members, and the state that leaders and admins store with them.
+//! Share groups (KIP-932): their membership, and the partition state that leaders and admin clients store in the
+//! coordinator.
 
 mod delivery;
 
@@ -16,7 +17,7 @@ use expect_test::expect_file;
 use crate::bench::{Bench, commit, consumer, error, seconds};
 use crate::consumer::{start, summary, topic_id};
 
-/// The topic's index, the partition, the start offset and the finished records after it.
+/// A partition's progress as (topic index, partition, start offset, number of finished records after the start offset).
 type Progress = (usize, i32, i64, i64);
 
 fn send(
@@ -53,7 +54,7 @@ fn beat(bench: &mut Bench, member: &str, epoch: i32) -> String {
     summary(&send(bench, member, epoch, &[]))
 }
 
-/// An operation on partition 0 of a topic.
+/// Runs an operation on partition 0 of a topic.
 fn operate(bench: &mut Bench, topic: usize, operation: ShareOperation) -> ShareResult {
     let request = ShareRequest::Operate(vec![(topic_id(topic), PartitionId::new(0), operation)]);
     match bench.call(Request::Share("g".into(), request)) {
@@ -75,7 +76,7 @@ fn load(bench: &mut Bench, topic: usize, leader_epoch: i32) -> Result<ShareSnaps
     .map(Option::unwrap)
 }
 
-/// A range of each state, of which four records are finished.
+/// Returns one range of two records for each stored state, so four records are finished.
 fn ranges(start: i64) -> Vec<StoredRange> {
     use StoredState::{Acknowledged, Archived, Archiving, Available};
     let states = (0..).zip([Available, Acknowledged, Archiving, Archived]);
@@ -123,7 +124,7 @@ fn reset(bench: &mut Bench, topic: usize, start: i64) -> Result<(), ErrorCode> {
     admin(bench, ShareRequest::Reset(offsets)).map(drop)
 }
 
-/// A group with member `a`, and the state of partition 0 of `orders` as leader epoch 3 loaded it.
+/// Returns a group with member `a`, and the snapshot of partition 0 of `orders` that was loaded with leader epoch 3.
 fn loaded(settings: Settings) -> (Bench, ShareSnapshot) {
     let mut bench = start(settings);
     assert_eq!(join(&mut bench, "a"), "2 [0, 1, 2, 3]");
@@ -263,7 +264,7 @@ fn offsets_are_reset_and_deleted_only_without_members_and_that_fences_the_leader
     assert_eq!(bench.state(), "Dead");
     assert!(bench.log.iter().all(|record| record.value.is_none()));
 
-    // The new state has the epochs of the deleted one.
+    // The new state has the same epochs as the deleted one, but the old owner must still be fenced.
     bench.pass(seconds(1));
     join(bench, "a");
     assert_eq!(
@@ -386,7 +387,7 @@ fn the_records_are_those_of_the_sample_and_give_the_same_state_when_compacted() 
     assert_eq!(bench.state(), "Empty");
 }
 
-/// Where the group starts in a partition of `orders` whose end is 10.
+/// Returns the group's start offset in a partition of `orders` whose log end offset is 10.
 fn first_offset(bench: &mut Bench, partition: i32) -> i64 {
     let load = ShareOperation::Load {
         leader_epoch: LeaderEpoch::new(0),

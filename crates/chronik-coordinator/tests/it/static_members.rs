@@ -1,4 +1,4 @@
-//! Static members (KIP-345): who stands for an instance, and when that begins a rebalance.
+//! Static members (KIP-345): which member holds an instance id, and when replacing it starts a rebalance.
 
 use chronik_coordinator::{AppendFailed, JoinGroup};
 use chronik_types::ErrorCode;
@@ -19,7 +19,7 @@ fn a_new_process_takes_over_its_instance_without_a_rebalance() {
     assert_eq!(reply.leader, ids[0]);
     assert!(!reply.skip_assignment);
     assert_eq!(bench.state(), "Stable");
-    // It has the assignment of the old one, which is fenced; also after a restart.
+    // The new member has the old member's assignment and the old member is fenced, also after a restart.
     let new = reply.member_id;
     for _ in 0..2 {
         let ticket = bench.send_sync(&new, generation, &[]);

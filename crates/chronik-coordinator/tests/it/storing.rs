@@ -1,4 +1,5 @@
-//! Appends: what is written, what waits for it, and what is taken back when it fails.
+//! Appends: which records are written, which responses wait for them, and which changes are rolled back when an append
+//! fails.
 
 use chronik_coordinator::{
     After, AppendFailed, CoordinatorShard, DeleteTopic, GroupShard, JoinGroup, LeaveGroup, Leaver,
@@ -16,7 +17,7 @@ fn after_a_restart_a_member_is_what_the_last_record_says() {
         ..consumer("one")
     };
     let (ids, _) = bench.stable(vec![both("orders")]);
-    // The member comes again with another subscription and prefers another protocol.
+    // The member rejoins with another subscription and prefers another protocol.
     let mut again = JoinGroup {
         member: Some(ids[0].clone()),
         session_timeout: seconds(20),
@@ -58,7 +59,7 @@ fn after_a_restart_a_member_is_what_the_last_record_says() {
         assert!(deletable(&mut bench, "orders"), "restarted: {restarted}");
         assert!(!deletable(&mut bench, "payments"), "restarted: {restarted}");
     }
-    // The session is the last one, too.
+    // The session timeout also comes from the last record.
     bench.pass(seconds(15));
     assert_eq!(
         bench.heartbeat(&ids[0], reply.generation_id),
@@ -122,7 +123,7 @@ fn records_are_those_of_kafka() {
         let length = u16::try_from(text.len()).unwrap();
         [&length.to_be_bytes()[..], text.as_bytes()].concat()
     };
-    // Version 3: protocol type, generation, protocol, leader; then when it left the joining phase.
+    // Version 3: protocol type, generation, protocol and leader. The state timestamp that follows is not compared.
     let start = [
         &b"\0\x03"[..],
         &text("consumer"),
@@ -159,7 +160,7 @@ fn an_offset_that_expires_is_of_version_1_and_a_topic_id_is_kept() {
     bench.commit(named);
     let versions = bench.log.iter().map(|r| r.value.as_ref().unwrap()[1]);
     assert_eq!(versions.collect::<Vec<_>>(), [1, 4]);
-    // As Kafka 4.3.1 wrote it for a topic of this id: one tagged field of 16 bytes.
+    // Kafka 4.3.1 wrote the same bytes for this topic id: one tagged field of 16 bytes.
     let value = bench.log[1].value.as_ref().unwrap();
     let tail = [&b"\x01\0\x10"[..], &[9; 16]].concat();
     assert!(value.ends_with(&tail));
@@ -182,7 +183,7 @@ fn what_tells_of_the_log_waits_for_the_log() {
     };
     let ticket = bench.ask(Request::OffsetCommit(refused));
     assert_eq!(bench.after(ticket), After::Now);
-    // The first member makes its group known.
+    // The first join creates the group, which writes a record.
     let ticket = bench.send_join(JoinGroup {
         group: "new".into(),
         ..consumer("c")
@@ -193,7 +194,7 @@ fn what_tells_of_the_log_waits_for_the_log() {
     assert_eq!(bench.after(ticket), After::Now);
     let ticket = bench.send_sync(&id, 1, &[(&id, "A")]);
     assert_eq!(bench.after(ticket), After::Commit);
-    // The last member leaves: that the group is empty is a record.
+    // The last member leaves, which writes a record of the empty group.
     let last = Leaver {
         member: Some(id),
         instance: None,
@@ -369,7 +370,7 @@ fn records_that_cannot_be_read_are_said_and_passed_over() {
     assert_eq!(error, expected);
     let error = replay(Some(group), Some(b"\0\x03\0")).unwrap_err();
     assert!(matches!(error, ReplayError::Malformed(_)), "{error}");
-    // Types that Kafka has retired, and its record of the state that a share coordinator stores.
+    // These are types that Kafka has retired, and the type with which it tracks the state in its share coordinator.
     for other in [9, 15, 18] {
         let key: &'static [u8] = vec![0, other].leak();
         assert_eq!(replay(Some(key), Some(b"\0\0")), Ok(()), "{other}");

@@ -1,4 +1,4 @@
-//! Streams groups (KIP-1071): what their tests share.
+//! Shared helpers for the tests of Streams groups (KIP-1071).
 
 mod layout;
 mod members;
@@ -111,7 +111,7 @@ fn stateful() -> Subtopology {
     }
 }
 
-/// The first heartbeat of a member of `g` in a process of its own.
+/// The first heartbeat of a member of `g` that runs in its own process.
 fn join(member: &str) -> Beat {
     join_with(member, vec![stateful()])
 }
@@ -195,7 +195,8 @@ fn assigned(response: &Response) -> Option<Tasks> {
     Some(tasks)
 }
 
-/// The response as text: the error, or the epoch, the tasks (standbys in parentheses) and the status codes.
+/// Sends a heartbeat and returns the response as text: the error, or the epoch, the tasks (standbys in parentheses) and
+/// the status codes.
 fn say(bench: &mut Bench, beat: Beat) -> String {
     let (response, _) = send(bench, beat);
     if response.error_code != 0 {

@@ -8,7 +8,7 @@ use chronik_types::ErrorCode;
 
 use crate::bench::{Bench, consumer, error, seconds};
 
-/// Two members of generation 1 that have not synced; the first leads.
+/// Joins two members to generation 1 without syncing them. The first is the leader.
 fn joined(bench: &mut Bench) -> [Str; 2] {
     let (first, one) = bench.join_with_id(consumer("one"));
     let (second, two) = bench.join_with_id(consumer("two"));
@@ -159,7 +159,7 @@ fn who_does_not_sync_within_the_rebalance_timeout_is_out() {
     let [leader, follower] = joined(&mut bench);
     let ticket = bench.send_sync(&leader, 1, &[(&leader, "A")]);
     bench.sync_reply(ticket);
-    // The follower lives, but never fetches its assignment.
+    // The follower sends heartbeats, but never fetches its assignment.
     for _ in 0..11 {
         bench.pass(seconds(5));
         assert_eq!(bench.heartbeat(&follower, 1), ErrorCode::None);

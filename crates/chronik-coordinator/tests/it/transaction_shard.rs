@@ -1,4 +1,4 @@
-//! The transaction coordinator from outside, with a log in memory.
+//! Black-box tests of the transaction coordinator, with an in-memory log.
 
 mod eviction;
 mod markers;
@@ -53,13 +53,13 @@ fn init(expected: Option<Producer>) -> Operation {
     }
 }
 
-/// A shard with what its runtime and the marker sender do.
+/// A transaction shard, with test doubles for its runtime and the marker sender.
 struct Coordinator {
     shard: TransactionShard,
     settings: Settings,
     log: Vec<Record>,
     now: Now,
-    /// The caller of the next requests.
+    /// The principal that sends the next requests.
     owner: Owner,
     last_ticket: u64,
     last_producer_id: i64,
@@ -109,7 +109,7 @@ impl Coordinator {
         }));
     }
 
-    /// Sends a producer's request that does not wait.
+    /// Sends a producer's request and returns its response. The request must not be one that waits for markers.
     fn call(&mut self, transactional_id: &str, operation: Operation) -> Reply {
         self.send(transactional_id, operation);
         self.answers.pop().unwrap().reply
@@ -167,7 +167,7 @@ impl Coordinator {
         }
     }
 
-    /// Replaces the shard by one that has read the log.
+    /// Replaces the shard with a new one that has replayed the log.
     fn fail_over(&mut self) {
         let mut shard = TransactionShard::new(self.settings.clone());
         for record in &self.log {
@@ -181,7 +181,7 @@ impl Coordinator {
         self.receive(answers);
     }
 
-    /// Writes the markers of the test's one transactional id, if it has any.
+    /// Writes the markers of the test's only transactional id, if its transaction is prepared.
     fn write_markers(&mut self) -> Option<PreparedTransaction> {
         let after = self.last_sequence;
         let ticket = self.submit(Request::TakeMarkers { after });
@@ -200,7 +200,7 @@ impl Coordinator {
                     sequence: *sequence,
                 }
             }
-            // Replaces the waiting request by one that no transaction satisfies.
+            // Cancels the waiting request by replacing it with one that no transaction can satisfy.
             None => Request::TakeMarkers { after: u64::MAX },
         };
         self.submit(request);

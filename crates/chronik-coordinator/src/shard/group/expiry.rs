@@ -1,11 +1,11 @@
-//! Retention (KIP-211): when offsets expire, and when a group is nothing any more.
+//! Retention (KIP-211): when offsets expire, and when the group itself is deleted.
 //!
-//! Offsets of a group without members expire `offsets.retention.minutes` after it became empty;
-//! of a stable group of consumers, and of a group that only stores offsets, that long after their
-//! commit; never those of topics that consumers subscribe to. A group with offsets is checked once in
-//! every `offsets.retention.check.interval.ms`, as in Kafka: retention goes by the wall clock, which can jump.
-//! An open transaction keeps its group and the offsets that it may replace (KAFKA-19163).
-//! The state of a share group expires as a whole, that long after its last member and its last change.
+//! The offsets of a group without members expire `offsets.retention.minutes` after the group became empty. In a stable
+//! group of consumers, and in a group that only stores offsets, the retention counts from the commit. Offsets of
+//! subscribed topics never expire. As in Kafka, a group with offsets is checked once per
+//! `offsets.retention.check.interval.ms`, because retention uses the wall clock, which can jump. An open transaction
+//! prevents the expiry of its group and of the offsets that it may replace (KAFKA-19163). The state of a share group
+//! expires as a whole, once the group has been empty and unchanged for the retention time.
 
 use std::time::Duration;
 
@@ -23,22 +23,23 @@ use crate::group::offsets::{self, Committed};
 use crate::group::shared::Shared;
 use crate::group::view::GroupState;
 
-/// The most tombstones in one batch of expired offsets or of a deleted topic.
+/// The maximum number of tombstones in one batch, for expired offsets or for the offsets of a deleted topic.
 pub(crate) const TOMBSTONES_MAX: usize = 1000;
 
-/// From when on the retention of an offset counts.
+/// The start of an offset's retention period.
 enum Base {
-    /// From when the group became empty; where that is unknown, from the commit.
+    /// The time when the group became empty, or the commit time if that is unknown.
     Empty(Option<Timestamp>),
     Commit,
-    /// From the commit or this time, whichever is later.
+    /// The commit time or this time, whichever is later.
     CommitOr(Timestamp),
-    /// While members come and go, or where subscriptions cannot be read, nothing expires.
+    /// No offset expires while the group is rebalancing, or if its subscriptions cannot be parsed.
     Never,
 }
 
 impl Group {
-    /// Gathers the tombstones of expired offsets, and of the group once nothing is left of it.
+    /// Collects the tombstones of expired offsets, and those of the group itself once it has no members or offsets
+    /// left.
     pub(crate) fn expiry_is_due(&self, shared: &mut Shared, now: Now) {
         let interval = shared.settings.offsets_retention_check_interval;
         if now.is_expiry_suspended {
@@ -73,7 +74,7 @@ impl Group {
             });
         }
         if some < expired.len() {
-            // With room for not even one there is no use in trying at once.
+            // If not even one tombstone fitted into the batch, an immediate retry would fail too.
             let wait = if some > 0 { Duration::ZERO } else { interval };
             shared.arm(&self.id, Kind::Expiry, now.instant + wait);
             return;
@@ -89,8 +90,8 @@ impl Group {
         }
     }
 
-    /// The record that keeps a group until the next retention check although its offsets are deleted,
-    /// as in Kafka. `None` if the group stays without it.
+    /// Returns a record that keeps the group until the next retention check after its offsets are deleted, as in Kafka.
+    /// Returns `None` if the group remains even without such a record.
     pub(crate) fn keeping_record(&self, now: Now) -> Option<Result<Record, EncodeError>> {
         (self.is_idle() && !self.is_stored()).then(|| {
             let (key, value) = ClassicGroup::first_record(&self.id, now);

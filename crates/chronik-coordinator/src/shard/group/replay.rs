@@ -1,7 +1,8 @@
 //! Applies the records of a group, which also decide its protocol.
 //!
-//! A conversion writes the tombstones of all keys of the old kind before the first value of the new
-//! kind. So in a compacted log too, a value decides the kind, and a tombstone of another kind is ignored.
+//! A protocol conversion writes tombstones for all keys of the old protocol before the first value of the new one. So a
+//! value always determines the group's protocol, even in a compacted log, and a tombstone of another protocol is
+//! ignored.
 
 use std::mem::take;
 
@@ -71,7 +72,7 @@ impl Group {
         }
     }
 
-    /// Makes it an empty group of another protocol, with the same offsets and events.
+    /// Turns the group into an empty group of another protocol, keeping its offsets and events.
     fn convert(&mut self, shared: &mut Shared, protocol: Option<GroupProtocol>) {
         if self.protocol() == protocol {
             return;

@@ -1,4 +1,4 @@
-//! A group of any protocol as ListGroups, the metrics and the node's pages show it.
+//! Presents a group of any protocol to ListGroups, the metrics and the node's web pages.
 
 use chronik_protocol::as_classic_description;
 use chronik_protocol::generated::consumer_group_describe_response::DescribedGroup;
@@ -25,7 +25,7 @@ impl Group {
         }
     }
 
-    /// The group in the form of a consumer group, unless it is a classic one.
+    /// Describes the group in the format of a consumer group. Returns `None` for a classic group.
     pub(crate) fn describe_as_consumers(
         &self,
         shared: &Shared,
@@ -39,8 +39,8 @@ impl Group {
         Some((self.protocol()?, described))
     }
 
-    /// The committed offsets. For a share group they are the offsets that give its lag: the start offset
-    /// plus the finished records after it.
+    /// Returns the committed offsets. For a share group, returns the offsets from which its lag is computed: the start
+    /// offset plus the number of finished records after it.
     pub(crate) fn positions<'a>(
         &'a self,
         shared: &'a Shared,
@@ -66,7 +66,7 @@ impl Group {
         self.offsets.iter().chain(share_offsets)
     }
 
-    /// The group with at most `offsets_max` of its offsets; there may be a million.
+    /// Returns a view of the group with at most `offsets_max` offsets, because a group may have a million.
     pub(crate) fn view(&self, shared: &Shared, offsets_max: usize) -> GroupView {
         let (view, count) = match &self.kind {
             GroupKind::Classic(group) => (group.view(), self.offsets.len()),

@@ -1,4 +1,4 @@
-//! Acknowledgements: those of one request for one partition apply together or not at all.
+//! Acknowledgements. All acknowledgements that one request has for one partition are applied atomically.
 
 use chronik_protocol::Str;
 use chronik_types::{ErrorCode, Instant};
@@ -12,7 +12,7 @@ const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
-/// The outcome of consecutive offsets.
+/// A member's acknowledgement of a range of consecutive offsets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acknowledgement {
     /// The first offset.
@@ -24,7 +24,8 @@ pub struct Acknowledgement {
 }
 
 impl Acknowledgement {
-    /// Checks what needs no state. `may_renew` is whether the request is marked as a renewal.
+    /// Validates acknowledgements without consulting the delivery state. `may_renew` is whether the request is marked
+    /// as a renewal.
     pub fn validate(all: &[Self], may_renew: bool) -> Result<(), Refusal> {
         let newest = if may_renew { RENEW } else { REJECT };
         let mut previous = -1;
@@ -46,7 +47,7 @@ impl Acknowledgement {
 }
 
 impl Delivery {
-    /// Applies validated acknowledgements. Those of offsets before the start are ignored.
+    /// Applies validated acknowledgements. Offsets before the start offset are ignored.
     pub fn acknowledge(
         &mut self,
         member: &Str,

@@ -7,15 +7,17 @@ use chronik_types::{Instant, Offset};
 
 use super::{Delivery, DeliverySettings, State};
 
-/// How far the end of a batch may take the window beyond the limit of record locks. This bounds a snapshot.
+/// How far the window may exceed the record lock limit in order to include the end of a batch. This bounds the size of
+/// a snapshot.
 const OVERSHOOT_MAX: i64 = 10_000;
 
 /// The offsets of one batch of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BatchSpan {
-    /// From its base offset to its next offset.
+    /// The range from the batch's base offset to its next offset.
     pub offsets: Range<i64>,
-    /// False for a control batch, an empty one, and one of an aborted transaction with `read_committed`.
+    /// Whether members receive the batch. False for a control batch, an empty batch and, with `read_committed`, a batch
+    /// of an aborted transaction.
     pub is_delivered: bool,
 }
 
@@ -24,7 +26,7 @@ pub struct BatchSpan {
 pub struct AcquireLimit {
     /// The number of records.
     pub records: i64,
-    /// Whether it applies within a batch too.
+    /// Whether the limit is strict. Otherwise it may be exceeded in order to complete a batch.
     pub is_exact: bool,
 }
 
@@ -33,12 +35,12 @@ pub struct AcquireLimit {
 pub struct Acquired {
     /// The offsets.
     pub offsets: Range<i64>,
-    /// The number of this delivery, from 1.
+    /// The delivery count, which is 1 for the first delivery.
     pub count: i16,
 }
 
 impl Acquired {
-    /// Whether the records have failed so often that a response must contain no others.
+    /// Whether the delivery of these records has failed so often that a response must contain no other records.
     pub fn is_suspect(&self, settings: &DeliverySettings) -> bool {
         suspect_length(1, self.count - 1, settings).is_some()
     }
@@ -53,7 +55,7 @@ struct Taking<'a> {
 }
 
 impl Delivery {
-    /// The offset to read from for an acquisition; `None` while the window is full of other states.
+    /// Returns the offset to read from for an acquisition, or `None` if the window is full and has no available record.
     pub fn next_offset(&self, settings: &DeliverySettings) -> Option<Offset> {
         let mut runs = self.runs.iter();
         let available = runs.find(|(_, run)| run.state == State::Available);
@@ -61,8 +63,8 @@ impl Delivery {
         available.map(|(first, _)| *first).or(end).map(Offset::new)
     }
 
-    /// Acquires available records of `batches`, which were read from `from`, an earlier result of
-    /// [`Self::next_offset`]. Offsets between them have been removed by compaction.
+    /// Acquires the available records of `batches`, which were read starting at `from`, an earlier result of
+    /// [`Self::next_offset`]. Gaps between the batches are offsets that compaction has removed.
     pub fn acquire(
         &mut self,
         member: &Str,
@@ -71,7 +73,7 @@ impl Delivery {
         now: Instant,
         settings: &DeliverySettings,
     ) -> Vec<Acquired> {
-        // A state that was reloaded during the read may end before `from`.
+        // If the state was reloaded during the read, its window may end before `from`.
         if limit.records <= 0 || from.get() > self.end() {
             return Vec::new();
         }
@@ -114,7 +116,7 @@ impl Delivery {
         taking.acquired
     }
 
-    /// Acquires what is available of one batch.
+    /// Acquires the available records of one batch.
     fn take(&mut self, offsets: Range<i64>, taking: &mut Taking<'_>, settings: &DeliverySettings) {
         self.split(offsets.start);
         let mut at = offsets.start;
@@ -154,7 +156,7 @@ impl Delivery {
         }
     }
 
-    /// Takes back an acquisition that the member is not told of.
+    /// Undoes an acquisition whose records will not be sent to the member.
     pub fn cancel(&mut self, member: &Str, acquired: &[Acquired]) {
         for Acquired { offsets, count } in acquired {
             for run in self.runs_in(offsets.clone()) {
@@ -167,8 +169,9 @@ impl Delivery {
     }
 }
 
-/// Records that have failed often may contain one that crashes its consumer. They are delivered apart
-/// from others, half as many with each attempt, and one by one on the last. Returns how many, if so.
+/// Returns how many of `length` records to deliver in isolation, or `None` if they have not failed often enough for
+/// that. Records that fail often may include one that crashes the consumer. So they are delivered apart from other
+/// records, half as many with each attempt, and one by one on the last attempt.
 fn suspect_length(length: i64, failed: i16, settings: &DeliverySettings) -> Option<i64> {
     let threshold = ((settings.count_limit + 1) / 2).max(2);
     if failed < threshold {

@@ -16,8 +16,8 @@ pub struct ReleaseBackoff {
 }
 
 impl ReleaseBackoff {
-    /// The wait after delivery number `count` has failed. It varies by up to 20 % with `now`, so records that are
-    /// released together stay in one run.
+    /// Returns the back-off after delivery number `count` has failed. The jitter of up to 20 % is derived from `now`,
+    /// so that records that are released together get the same back-off and stay in one run.
     pub fn wait(&self, count: i16, now: Instant) -> Duration {
         let doublings = if self.is_exponential {
             count.clamp(1, 31) - 1

@@ -1,4 +1,5 @@
-//! A shard's part in the early removal of idle ids. Absent: the choice among them (`transaction/eviction`).
+//! Evicts the idle transactional ids of one shard before they expire. Absent: choosing the ids, which is in
+//! `transaction/eviction`.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use crate::transaction::eviction::{EvictionPlan, Holdings};
 use crate::transaction::metadata::{TransactionMetadata, elapsed};
 use crate::transaction::request::Reply;
 
-/// An id stays at least this long after its last use, and as long as `transaction.max.timeout.ms`: after a
-/// restart Flink commits the transactions of its last checkpoint again.
+/// The minimum idle time before an id may be evicted; `transaction.max.timeout.ms` applies if it is longer. Idle ids
+/// must be kept because Flink commits the transactions of its last checkpoint again after a restart.
 const IDLE_MIN: Duration = Duration::from_secs(3600);
 
 impl TransactionShard {

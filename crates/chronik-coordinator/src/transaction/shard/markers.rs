@@ -13,13 +13,14 @@ use crate::transaction::metadata::TransactionState;
 use crate::transaction::request::{EndCause, PreparedTransaction, Reply};
 use crate::transaction::transitions;
 
-/// Transactions in one response to the marker sender.
+/// The maximum number of transactions in one response to the marker sender.
 const TRANSACTIONS_MAX: usize = 1024;
-/// Between attempts to append a complete record.
+/// The delay between attempts to append the record that completes a transaction.
 const COMPLETE_RETRY: Duration = Duration::from_millis(500);
 
 impl TransactionShard {
-    /// Keeps the request until [`Self::release_markers`] has a response. It replaces an earlier one.
+    /// Holds the request until [`Self::release_markers`] has a response for it. An earlier pending request gets an
+    /// empty response.
     pub(super) fn take_markers(&mut self, after: u64, ticket: Ticket) -> Decision<FollowUp> {
         let follow_up = match self.marker_request.replace((ticket, after)) {
             Some((earlier, _)) => {
@@ -30,7 +31,8 @@ impl TransactionShard {
         follow_up.into_decision()
     }
 
-    /// The response to the marker sender, if it waits and there are transactions that it lacks.
+    /// Returns a response for the marker sender, if it is waiting and there are prepared transactions that it has not
+    /// received.
     pub(super) fn release_markers(&mut self) -> Option<Answer<Reply>> {
         let (ticket, after) = self.marker_request?;
         let newer = self.prepared.range(after.saturating_add(1)..);
@@ -86,7 +88,7 @@ impl TransactionShard {
         follow_up.into_decision()
     }
 
-    /// The complete record of a transaction whose markers are written.
+    /// Writes the CompleteCommit or CompleteAbort record of a transaction whose markers have all been written.
     pub(super) fn complete(&self, now: Now, id: Str) -> FollowUp {
         let metadata = transitions::complete(&self.entries[&id], now.wall);
         let metadata = metadata.expect("only this record ends a prepare state");

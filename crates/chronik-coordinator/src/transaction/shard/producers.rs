@@ -1,4 +1,4 @@
-//! The requests of producers: their limits, and their wait for the previous transaction's markers.
+//! Handles producer requests: enforces their limits, and makes them wait for the markers of the previous transaction.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ use crate::transaction::transitions::{Rules, Transition};
 
 /// How long a request waits for markers before it fails with CONCURRENT_TRANSACTIONS.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// Requests that wait for one transactional id.
+/// The maximum number of waiting requests per transactional id.
 const WAITERS_MAX: usize = 1024;
 /// The longest string that a record's key can hold.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
-/// A transaction stops growing at this size of its record, so that the larger prepare record still
-/// fits the default `message.max.bytes`.
+/// The record size above which no partitions are added to a transaction, so that the slightly larger prepare record
+/// still fits the default `message.max.bytes`.
 const RECORD_BYTES_MAX: usize = 960 << 10;
 
 /// A request that is not decided yet.
@@ -41,7 +41,7 @@ impl TransactionShard {
         if !(1..=ID_BYTES_MAX).contains(&request.transactional_id.len()) {
             return refuse(ticket, Reply::Failed(ErrorCode::InvalidRequest));
         }
-        // The id outlives the request, whose frame it would otherwise keep in memory.
+        // The id is copied because it outlives the request, and would otherwise keep the request's buffer in memory.
         let id = request.transactional_id.detached();
         request.transactional_id = id.clone();
         let waiter = Waiter {
@@ -66,14 +66,15 @@ impl TransactionShard {
         metadata.is_some_and(|metadata| matches!(metadata.state, TransactionState::Prepare(_)))
     }
 
-    /// Queues a request ahead of those that arrived after it.
+    /// Puts a request at the front of its id's queue, because the queued requests arrived after it.
     pub(super) fn wait_first(&mut self, waiter: Waiter) {
         let id = waiter.request.transactional_id.clone();
         self.deadlines.arm(Timer::Resume(id.clone()), waiter.until);
         self.waiting.entry(id).or_default().push_front(waiter);
     }
 
-    /// Makes the id's waiting requests due. A deadline of "now" would cost a timer tick.
+    /// Resumes the id's waiting requests immediately. The deadline is in the past, because a deadline of "now" would
+    /// wait for the next timer tick.
     pub(super) fn resume_now(&mut self, id: &Str) {
         self.deadlines
             .arm(Timer::Resume(id.clone()), Instant::default());
@@ -129,8 +130,8 @@ impl TransactionShard {
                 return refuse(ticket, Reply::MemoryFull);
             }
             Ok(Transition::Write(metadata, reply)) => (Some((id, Some(metadata))), reply),
-            // A deposed coordinator must not report a transaction's result from its outdated state.
-            // It cannot commit a record, so the response to EndTxn always follows one.
+            // A coordinator that has been replaced must not report a transaction's result from its stale state. So
+            // EndTxn always writes a record before the response, because such a coordinator cannot commit one.
             Ok(Transition::Keep(reply)) | Err(reply) => {
                 (is_end.then(|| (id, current.cloned())), reply)
             }
@@ -165,7 +166,7 @@ impl TransactionShard {
     }
 }
 
-/// A response that reveals nothing of the log, and so waits for no commit.
+/// Rejects a request at once. The response does not depend on the log, so it need not wait for a commit.
 fn refuse(ticket: Ticket, reply: Reply) -> Decision<FollowUp> {
     FollowUp::answering(ticket, reply, After::Now).into_decision()
 }

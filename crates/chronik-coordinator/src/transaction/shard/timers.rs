@@ -1,4 +1,4 @@
-//! What a shard does by itself: it aborts transactions that time out, and removes idle ids.
+//! The timers of a shard, which abort transactions that time out and remove idle ids.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -13,11 +13,12 @@ use crate::transaction::metadata::elapsed;
 use crate::transaction::request::EndCause;
 use crate::transaction::transitions;
 
-/// The first check for expired ids comes early: leadership may move more often than the interval.
+/// Limits the delay of the first check for expired ids, because the coordinator may move more often than the check
+/// interval.
 const FIRST_EXPIRY_CHECK: Duration = Duration::from_secs(60);
-/// Ids that one step of the check reads.
+/// The maximum number of ids that one step of the expiry check reads.
 pub(super) const EXPIRY_IDS_MAX: usize = 1024;
-/// Bytes of ids after which a batch of tombstones ends.
+/// A batch of tombstones ends once its ids reach this many bytes.
 pub(super) const EXPIRY_BYTES_MAX: usize = 64 << 10;
 
 /// A deadline of the shard.
@@ -25,7 +26,7 @@ pub(super) const EXPIRY_BYTES_MAX: usize = 64 << 10;
 pub(super) enum Timer {
     /// The timeout of an ongoing transaction.
     Timeout(Str),
-    /// The next attempt to append a complete record.
+    /// The next attempt to append the record that completes a transaction.
     Complete(Str),
     /// The first waiting request of an id can be decided, or has waited too long.
     Resume(Str),
@@ -64,7 +65,8 @@ impl TransactionShard {
         }
     }
 
-    /// One step of the check. Tombstones that cannot be appended are left to the next check.
+    /// Runs one step of the check for expired ids. If the tombstones cannot be appended, the next check writes them
+    /// again.
     fn expire_ids(&mut self, now: Now) -> FollowUp {
         let start = self.expiry_cursor.take();
         let start = start.map_or(Bound::Unbounded, Bound::Excluded);

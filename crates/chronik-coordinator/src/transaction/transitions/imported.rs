@@ -1,7 +1,8 @@
 //! The rules for a transactional id that was imported from another cluster.
 //!
-//! A stream processor that resumes from a snapshot ends its last transaction again, with the source's producer id.
-//! Keeps: that succeeds exactly if it would at the source, and never ends a transaction of this cluster.
+//! A stream processor that resumes from a snapshot repeats EndTxn for its last transaction, with the producer id from
+//! the source cluster. Keeps: this EndTxn succeeds if and only if it would succeed in the source cluster, and it never
+//! ends a transaction of this cluster.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +13,9 @@ use crate::transaction::metadata::{Producer, TransactionMetadata, TransactionSta
 use crate::transaction::request::Reply;
 
 impl Rules {
-    /// An id of this cluster is replaced only as after a trial: by a transaction that began long after its last use.
-    /// Its producer may still run otherwise.
+    /// Imports the last transaction of an id. An id that was already used in this cluster, for example in a trial run,
+    /// is replaced only if the imported transaction began more than the maximum timeout after the id's last use.
+    /// Otherwise the local producer may still be running.
     pub(super) fn import(
         &self,
         current: Option<&TransactionMetadata>,
@@ -51,7 +53,8 @@ impl Rules {
         Transition::Write(metadata, Reply::Imported(true))
     }
 
-    /// The first producer of this cluster. Its id may equal the source's, so its epoch does not.
+    /// Returns the first producer of an imported id in this cluster. The new producer id may equal the one in the
+    /// source cluster, so the epoch is bumped to tell them apart.
     pub(super) fn succeed(&self, imported: Producer) -> Result<Producer, Reply> {
         let unused = self.unused.ok_or(Reply::NeedsProducerId)?;
         let epoch = imported.bumped().epoch;
@@ -59,7 +62,8 @@ impl Rules {
     }
 }
 
-/// In the second protocol the commit has raised the source's epoch, so a repeated one has the epoch before.
+/// Handles EndTxn for an imported id. In transaction version 2, the original EndTxn bumped the epoch in the source
+/// cluster, so a repeated one carries the previous epoch.
 pub(super) fn end(
     current: &TransactionMetadata,
     producer: Producer,

@@ -19,7 +19,7 @@ fn a_partition_moves_only_after_its_owner_has_revoked_it() {
     assert_eq!(bench.beat(join("a")), "2 [0, 1, 2, 3]");
     assert_eq!(bench.beat(join("b")), "3 []");
     assert_eq!(bench.beat(beat("a", 2)), "2 [0, 1]");
-    // Without owned partitions, and with one that it must revoke, it still has them.
+    // The revocation is not complete while `a` reports no owned partitions, or reports one that it must revoke.
     assert_eq!(bench.beat(beat("a", 2)), "2");
     assert_eq!(bench.beat(owning(beat("a", 2), &orders(&[0, 1, 2]))), "2");
     assert_eq!(bench.beat(beat("b", 3)), "3");

@@ -75,8 +75,8 @@ pub(super) fn decode(assignment: &Bytes) -> Partitions {
     partitions.collect()
 }
 
-/// Joins and syncs as the only member or without being the leader. Returns the id, the generation
-/// and the assignment.
+/// Sends JoinGroup and SyncGroup as a classic member, which assigns itself `as_leader` if it is the leader. Returns the
+/// member id, the generation and the assignment.
 fn rejoin(
     bench: &mut Bench,
     member: Option<&str>,
@@ -140,7 +140,7 @@ fn a_live_group_moves_to_the_consumer_protocol_and_back() {
 fn an_upgrade_during_a_rebalance_leaves_owned_partitions_with_their_owner() {
     let mut bench = start(Settings::default());
     let (old, ..) = rejoin(&mut bench, None, &[], &[0, 1, 2, 3]);
-    // The leader's new assignment has none of the partitions, which it has not revoked yet.
+    // The leader assigns itself no partitions, but has not yet revoked the ones that it owns.
     let (_, generation, _) = rejoin(&mut bench, Some(&old), &[0, 1, 2, 3], &[]);
     let waiting = bench.send_join(classic_join(None, &[], &orders(&[])));
     assert_eq!(bench.beat(join("new")), "3 []");

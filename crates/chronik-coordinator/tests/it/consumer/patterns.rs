@@ -1,4 +1,4 @@
-//! Subscriptions by regular expression, which the shell matches on request.
+//! Subscriptions by regular expression. The shard requests a match from the server, which evaluates the expression.
 
 use chronik_coordinator::PatternMatch;
 

@@ -1,8 +1,8 @@
 //! Random clients of both protocols against the coordinator, with lost and repeated requests, failed
 //! appends, and failovers to compacted logs.
 //!
-//! The model is what each client believes it owns. No partition has two owners among the members, and
-//! once the faults end the group becomes stable and owns every partition of its topics.
+//! The model is the set of partitions that each client believes it owns. No partition may be owned by two members, and
+//! once the faults stop, the group must become stable with every partition of its topics assigned.
 
 use std::collections::BTreeMap;
 
@@ -27,14 +27,16 @@ enum Fault {
 #[derive(Clone, Debug)]
 enum Action {
     Step(usize, Fault),
-    /// A client gives up the partitions that it was told to revoke.
+    /// A client revokes the partitions that are no longer assigned to it.
     Revoke(usize),
     Subscribe(usize, usize),
-    /// A client is replaced by a new process, of the classic protocol or not, after leaving or not.
+    /// A client is replaced by a new process. The flags say whether the new process uses the classic protocol, and
+    /// whether the old one leaves the group first.
     Restart(usize, bool, bool),
     Partitions(usize, usize),
     Wait(u64),
-    /// A failover to a log whose first so many eighths are compacted, with or without tombstones.
+    /// A failover to a partly compacted log. The fields are the compacted part in eighths, and whether compaction drops
+    /// tombstones.
     Failover(usize, bool),
 }
 
@@ -61,16 +63,16 @@ fn action() -> impl Strategy<Value = Action> {
 struct Consumer {
     id: Str,
     is_classic: bool,
-    /// A bit for each of [`TOPICS`].
+    /// The subscription, with one bit for each of [`TOPICS`].
     topics: usize,
-    /// 0 if it must join.
+    /// The member epoch or generation, or 0 if the client must join.
     epoch: i32,
     owned: Partitions,
     assigned: Partitions,
     /// Whether the next heartbeat has all fields.
     is_full: bool,
     reported: Partitions,
-    /// The JoinGroup or SyncGroup of a classic client.
+    /// The pending JoinGroup or SyncGroup of a classic client.
     waiting: Option<Ticket>,
 }
 
@@ -129,7 +131,8 @@ impl World {
             Action::Restart(at, is_classic, leaves) => self.restart(at, is_classic, leaves),
             Action::Partitions(topic, more) => {
                 self.partitions[topic] += more;
-                // The classic leader of this model does not watch the topics.
+                // In this model the classic leader does not watch the topic metadata, so the classic clients are made
+                // to rejoin.
                 for client in self.clients.iter_mut().filter(|it| it.is_classic) {
                     client.is_full = true;
                 }
@@ -175,7 +178,8 @@ impl World {
         let response = self.bench.send_beat(request.clone());
         if fault == Fault::Repeated {
             let again = self.bench.send_beat(request.clone());
-            // Only the acknowledged or the previous epoch with its owned partitions is accepted.
+            // A repeated request may carry the previous epoch, which is accepted only if the request lists its owned
+            // partitions.
             assert!(
                 response.error_code != 0
                     || request.topic_partitions.is_none()
@@ -241,7 +245,7 @@ impl World {
                 error(joined.error_code)
             }
             Reply::SyncGroup(synced) => {
-                // A member that was removed meanwhile may believe anything.
+                // If the member has been removed meanwhile, `check_owners` discards this assignment.
                 let client = &mut self.clients[at];
                 client.owned = decode(&synced.assignment);
                 client.assigned = client.owned.clone();
@@ -306,10 +310,11 @@ impl World {
         let members = group.map(|group| group.members).unwrap_or_default();
         let mut owned = Partitions::new();
         for client in &mut self.clients {
-            // Fencing of its commits protects the partitions of a client that was removed.
+            // A removed client does not count as an owner, because its offset commits are fenced.
             if !members.iter().any(|member| member.id == client.id) {
                 client.lose_partitions();
-                // A classic group forgets an unfinished rebalance in a failover, and with it the removal.
+                // The client must rejoin, because a failover makes a classic group forget an unfinished rebalance,
+                // including this removal.
                 client.is_full = true;
             }
             for partition in &client.owned {

@@ -1,4 +1,4 @@
-//! The stored form of consumer groups. Every later release must load this sample.
+//! The stored format of consumer groups. Every later release must be able to load this sample.
 
 use chronik_coordinator::PatternMatch;
 use expect_test::{ExpectFile, expect_file};
@@ -10,7 +10,8 @@ fn sample() -> ExpectFile {
     expect_file!["records-level-1.txt"]
 }
 
-/// A static member with a regular expression that is revoking partitions, and a classic member.
+/// Builds a group with a classic member, and a static member that subscribes by regular expression and is revoking
+/// partitions.
 fn write_sample() -> Bench {
     let mut bench = start(Settings::default());
     let mut first = from_wire(Beat {
@@ -48,7 +49,7 @@ fn the_sample_is_loaded() {
     assert_eq!((group.group_epoch, group.members.len()), (5, 2));
 }
 
-/// Apache Kafka 4.3.1 wrote these when a librdkafka consumer joined a classic group of one member.
+/// Apache Kafka 4.3.1 wrote these records when a librdkafka consumer joined a classic group with one member.
 #[test]
 fn the_records_of_a_migration_in_kafka_are_loaded() {
     let group = Bench::new()

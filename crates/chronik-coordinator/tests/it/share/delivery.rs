@@ -1,4 +1,4 @@
-//! `Delivery` against a model that keeps one state for each offset.
+//! Checks `Delivery` against a model that keeps one state for each offset.
 
 use std::ops::Range;
 
@@ -52,7 +52,7 @@ fn ack(first: i64, last: i64, types: &[i8]) -> Acknowledgement {
     }
 }
 
-/// Member `a` acquires from a log of one batch.
+/// Acquires records for member `a` from a log that has a single batch.
 fn acquire(
     delivery: &mut Delivery,
     offsets: Range<i64>,
@@ -250,7 +250,7 @@ fn one_huge_batch_does_not_make_a_huge_window() {
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Record {
     Available,
-    /// By a member, until a second.
+    /// Acquired by this member, with a lock that expires at this second.
     Held(usize, u64),
     Waiting(Instant),
     Accepted,
@@ -266,7 +266,7 @@ enum Action {
         is_exact: bool,
         is_cancelled: bool,
     },
-    /// Of consecutive offsets, from one that the member holds if `is_held`.
+    /// Acknowledges consecutive offsets. If `is_held` is set, the first is an offset that the member has acquired.
     Acknowledge {
         member: usize,
         at: usize,
@@ -565,7 +565,7 @@ impl World {
         assert_eq!(self.delivery.next_timeout(), timeouts.into_iter().min());
     }
 
-    /// One member accepts all that is left.
+    /// Lets one member accept all remaining records.
     fn drain(&mut self) {
         self.apply(Action::Pass(30));
         self.apply(Action::Pass(BACKOFF.max.as_secs()));

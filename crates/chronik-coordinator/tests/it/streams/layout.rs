@@ -4,7 +4,8 @@ use chronik_protocol::generated::streams_group_heartbeat_request::CopartitionGro
 
 use super::*;
 
-/// The response to the first heartbeat: the error, the internal topics to create, or else the status.
+/// Sends a first heartbeat and returns the result as text: the error, or else the status code with the internal topics
+/// to create or the status detail.
 fn layout(topics: &[(&'static str, usize)], subtopologies: Vec<Subtopology>) -> String {
     let mut bench = Bench::new();
     set_topics(&mut bench, topics, StreamsConfig::default());
@@ -25,7 +26,7 @@ fn layout(topics: &[(&'static str, usize)], subtopologies: Vec<Subtopology>) -> 
     }
 }
 
-/// Subtopologies 0 and 1 write to the repartition topic `r`, which 2 reads with the changelog `store`.
+/// Subtopologies 0 and 1 write to the repartition topic `r`. Subtopology 2 reads `r` and has the changelog `store`.
 fn repartitioned(partitions: i32, joined: &[&str]) -> Vec<Subtopology> {
     let writing = |id, topic| Subtopology {
         repartition_sink_topics: vec!["r".into()],

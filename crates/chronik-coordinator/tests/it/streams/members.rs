@@ -1,4 +1,4 @@
-//! The members of a Streams group, its conversions and its stored form.
+//! The members of a Streams group, conversions between protocols, and the stored format.
 
 use chronik_coordinator::OffsetCommit;
 use chronik_protocol::generated::streams_group_heartbeat_request::Endpoint;
@@ -22,7 +22,7 @@ fn instance(id: &str, beat: Beat) -> Beat {
     }
 }
 
-/// Member `a` in epoch 2 has been told to revoke task 1, for which `b` in epoch 3 waits.
+/// Returns a group in which member `a` (epoch 2) must revoke task 1, and member `b` (epoch 3) waits for that task.
 fn revoking(a: Beat, b: Beat) -> Bench {
     let mut bench = start();
     assert_eq!(say(&mut bench, a), "1 []");
@@ -35,7 +35,7 @@ fn revoking(a: Beat, b: Beat) -> Bench {
     bench
 }
 
-/// Member `a` has task 0 and `b` has task 1, both in epoch 3.
+/// Returns a stable group in epoch 3, in which member `a` has task 0 and `b` has task 1.
 fn stable(a: Beat, b: Beat) -> Bench {
     let mut bench = revoking(a, b);
     assert_eq!(say(&mut bench, owning("a", 2, &active(&[0]))), "3 [0_0]");

@@ -1,4 +1,5 @@
-//! Members that lose responses, restart and time out, with a coordinator that reloads and fails to append.
+//! A property test in which members lose responses, restart and time out, while the coordinator reloads and its appends
+//! fail.
 
 use chronik_coordinator::AppendFailed;
 use chronik_types::ErrorCode;
@@ -20,7 +21,8 @@ enum Action {
     },
     /// The member acts on the last assignment that it received.
     Adopt(usize),
-    /// The member stops, and comes back in a process. A dynamic one may not say that it leaves.
+    /// The member stops and restarts in the given process. If `is_silent` is set, a dynamic member stops without
+    /// leaving the group.
     Restart {
         member: usize,
         process: usize,
@@ -53,7 +55,8 @@ struct Member {
     process: usize,
     epoch: i32,
     owned: Tasks,
-    /// The last assignment. New tasks are owned at once, and others until [`Action::Adopt`].
+    /// The last assignment received. The member owns new tasks at once, and keeps revoked tasks until
+    /// [`Action::Adopt`].
     assigned: Tasks,
 }
 
@@ -99,7 +102,8 @@ impl World {
                 member.epoch = response.member_epoch;
                 if let Some(tasks) = assigned(&response) {
                     for (id, partition, is_active) in tasks.clone() {
-                        // A standby becomes active at once, and an active task a standby at Adopt.
+                        // A standby becomes active at once, but an active task becomes a standby only with
+                        // `Action::Adopt`.
                         if !member.owned.contains(&(id.clone(), partition, true)) {
                             member.owned.remove(&(id.clone(), partition, false));
                             member.owned.insert((id, partition, is_active));

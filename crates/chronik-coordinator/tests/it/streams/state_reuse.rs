@@ -1,4 +1,4 @@
-//! Tasks go where their state is, and change their role without being closed.
+//! Tasks are assigned to the processes that have their state, and change their role without being closed.
 
 use chronik_protocol::generated::streams_group_heartbeat_request::TaskOffset;
 

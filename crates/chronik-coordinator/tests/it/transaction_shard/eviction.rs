@@ -1,4 +1,4 @@
-//! Which ids are removed early.
+//! Which transactional ids are evicted before they expire.
 
 use chronik_coordinator::transaction::TransactionState;
 use chronik_types::{Principal, TransactionResult, TransactionVersion};
@@ -6,7 +6,7 @@ use chronik_types::{Principal, TransactionResult, TransactionVersion};
 use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// What an id of two characters is charged.
+/// The memory that an id of two characters counts against the budget.
 const ID_BYTES: usize = 322;
 
 impl Coordinator {
@@ -19,7 +19,7 @@ impl Coordinator {
         }
     }
 
-    /// Evicts up to `count` ids; returns how many went.
+    /// Evicts up to `count` ids, and returns how many were evicted.
     fn evict(&mut self, count: usize) -> usize {
         let plan = self.shard.holdings(self.now.wall).plan(count * ID_BYTES);
         self.submit(Request::Evict(plan));

@@ -1,4 +1,4 @@
-//! Random requests from current and stale producers, with epochs that run out.
+//! Random requests from current and stale producers, starting close to epoch exhaustion.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// `age` selects the caller among the producers given out so far: 0 is the newest.
+/// One step of the test. `age` selects the caller among the producer ids and epochs returned so far, where 0 is the
+/// newest.
 #[derive(Clone, Copy, Debug)]
 enum Action {
     Init {

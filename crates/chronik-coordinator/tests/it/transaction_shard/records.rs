@@ -77,7 +77,7 @@ fn a_truncated_record_or_an_unknown_state_is_an_error() {
 
 #[test]
 fn the_owner_is_stored_in_a_tagged_field_of_its_own() {
-    // The first of Kafka's values, with the tag 10000 in place of its empty list of tags.
+    // This is `VALUES[0]` with the tagged field 10000 instead of an empty list of tags.
     const OWNED: &str = "000100000000000000017ffe00002710000000000000000003e8ffffffffffffffff01904e08e8edf629434feb50";
     let mut coordinator = Coordinator::new(settings(32_766));
     coordinator.owner = Owner::of(&Principal::user("alice"));

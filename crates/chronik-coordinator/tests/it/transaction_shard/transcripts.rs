@@ -1,6 +1,6 @@
-//! One transactional id, line by line: `command => responses | state`.
+//! Transcripts for one transactional id. Each line is `command => responses | state`.
 //!
-//! A producer is `ID:EPOCH`, and the digit in `commit2` is the protocol.
+//! A producer is written as `ID:EPOCH`, and the digit in `commit2` is the transaction version.
 
 use chronik_coordinator::transaction::{ListFilter, TransactionState};
 use chronik_types::{ErrorCode, TransactionResult, TransactionVersion};
@@ -86,7 +86,7 @@ fn run(coordinator: &mut Coordinator, command: &str) -> String {
     format!("{command} => {output} | {state}\n")
 }
 
-/// Runs the commands of a transcript and compares the rest.
+/// Runs the commands of a transcript, and compares the responses and states with the expected ones.
 fn check(first_epoch: i16, transcript: Expect) {
     let mut coordinator = Coordinator::new(settings(first_epoch));
     let commands = transcript
