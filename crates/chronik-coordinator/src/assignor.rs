@@ -1,4 +1,4 @@
-//! Server-side assignors: from subscriptions and the previous target assignment to the next one.
+//! Server-side assignors, which compute the next target assignment from the subscriptions and the previous one.
 //!
 //! Every partition of a subscribed topic goes to exactly one of its subscribers, whatever the
 //! previous assignment was. Absent: racks, which Kafka's assignors ignore too.
@@ -26,7 +26,7 @@ impl Assignor {
     /// All assignors, in Kafka's default order.
     pub const ALL: [Self; 2] = [Self::Uniform, Self::Range];
 
-    /// Kafka's name.
+    /// The assignor's name in Kafka.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Uniform => "uniform",
@@ -61,11 +61,11 @@ pub(crate) type Partitions = BTreeSet<Partition>;
 /// A group as assignors see it.
 #[derive(Debug)]
 pub(crate) struct Input<'a> {
-    /// Sorted by id. Each is in a subscription.
+    /// The topics, sorted by id. Each topic is in at least one subscription.
     pub(crate) topics: Vec<Topic>,
-    /// The distinct subscriptions, as sorted indexes into `topics`. Each has a member.
+    /// The distinct subscriptions, as sorted indexes into `topics`. Each has at least one member.
     pub(crate) subscriptions: Vec<Vec<usize>>,
-    /// Static members first, by instance id, so that a restart keeps the order.
+    /// The members. Static members come first, sorted by instance id, so that a restart keeps the order.
     pub(crate) members: Vec<Subscriber<'a>>,
 }
 
@@ -88,7 +88,7 @@ impl Topic {
 pub(crate) struct Subscriber<'a> {
     /// An index into [`Input::subscriptions`].
     pub(crate) subscription: usize,
-    /// Its previous target, which may name deleted topics or overlap with another member's.
+    /// The member's previous target assignment, which may name deleted topics or overlap with another member's.
     pub(crate) previous: &'a Partitions,
 }
 

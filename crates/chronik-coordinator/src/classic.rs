@@ -9,9 +9,10 @@
 //!                                    └────── joins, leaves, timeouts ── Stable ◄┘
 //! ```
 //!
-//! Kafka's `Dead` is a group that is not in the shard. Keeps I10: a generation has one protocol and all members that
-//! have joined, and a request from outside it changes nothing. Only [`ClassicGroup::apply`] applies stored metadata, on
-//! load and after an append. Absent: the set of groups, and appending.
+//! Kafka's `Dead` state corresponds to a group that is not in the shard. Keeps I10: a generation has one protocol and
+//! includes all members that have joined, and a request from outside the generation changes nothing. Only
+//! [`ClassicGroup::apply`] applies stored metadata, on load and after an append. Absent: the set of groups, and
+//! appending.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -52,7 +53,7 @@ pub(crate) use leave::left;
 pub(crate) const GROUP_TYPE: &str = "classic";
 /// The protocol type of consumers, whose subscriptions the coordinator decodes.
 pub(crate) const CONSUMER: &str = "consumer";
-/// The most bytes of a client's reason in an event.
+/// The maximum length of a client's reason in an event.
 const REASON_BYTES_MAX: usize = 256;
 
 /// The state of a classic group.
@@ -96,7 +97,7 @@ pub(crate) struct ClassicGroup {
     pub(crate) state: ClassicState,
     /// When the state last changed. Old versions of Kafka's record do not have it.
     pub(crate) state_since: Option<Timestamp>,
-    /// Whether the log holds its metadata.
+    /// Whether the log has a metadata record for this group.
     pub(crate) stored: bool,
     pub(crate) generation: i32,
     pub(crate) protocol_type: Option<Str>,
@@ -117,7 +118,7 @@ pub(crate) struct ClassicGroup {
     new_member_added: bool,
     /// When the members in `unsynced` are removed.
     sync_ends: Option<Instant>,
-    /// The topics that consumers subscribe to, if they could be read.
+    /// The topics that the consumers subscribe to; `None` if their subscriptions could not be decoded.
     subscribed: Option<BTreeSet<Str>>,
     pub(crate) events: Events,
 }
@@ -155,7 +156,7 @@ impl ClassicGroup {
             && self.state == ClassicState::Empty
     }
 
-    /// Whether it has neither members nor pending ids.
+    /// Whether the group has neither members nor pending member ids.
     pub(crate) fn is_idle(&self) -> bool {
         self.state == ClassicState::Empty && self.pending.is_empty()
     }
@@ -165,7 +166,7 @@ impl ClassicGroup {
         self.state == ClassicState::Stable && self.is_of_consumers() && self.subscribed.is_some()
     }
 
-    /// The bytes that its members and pending ids hold.
+    /// The memory used by the group's members and pending member ids, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let members = self.members.values().map(|m| m.charged);
         let pending = self.pending.values().map(|p| p.charged);
@@ -240,7 +241,7 @@ impl ClassicGroup {
         self.subscribed = self.subscriptions();
     }
 
-    /// Applies the group's tombstone. Its offsets have their own.
+    /// Applies the group's tombstone. The group's offsets have separate tombstones.
     pub(crate) fn forget(&mut self, shared: &mut Shared) {
         self.drop_all_members(shared);
         let events = std::mem::take(&mut self.events);
@@ -484,7 +485,7 @@ fn release(counts: &mut BTreeMap<Str, usize>, name: &Str) {
 pub(crate) fn subscription(metadata: Bytes) -> Option<(i16, ConsumerProtocolSubscription)> {
     let mut d = Decoder::new(metadata, Limits::default());
     let version: i16 = d.read().ok()?;
-    // A newer version only adds at the end.
+    // A newer version only appends fields, so it can be decoded as the newest known version.
     let version = version.min(*ConsumerProtocolSubscription::VERSIONS.end());
     let subscription = ConsumerProtocolSubscription::decode(&mut d, version).ok()?;
     Some((version, subscription))

@@ -1,4 +1,4 @@
-//! What a coordinator reads of the cluster's metadata.
+//! The part of the cluster's metadata that a coordinator reads.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use chronik_types::{ChronikVersion, GroupProtocol, TopicId};
 
 /// An immutable view of the cluster's metadata.
 pub trait ClusterMetadata: fmt::Debug + Send + Sync {
-    /// Its index in the metadata log.
+    /// The index of this view in the metadata log.
     fn version(&self) -> u64;
 
     /// Whether the cluster has finalised this level of `chronik.version`.
@@ -20,10 +20,10 @@ pub trait ClusterMetadata: fmt::Debug + Send + Sync {
     /// The name of a topic.
     fn topic_name(&self, id: TopicId) -> Option<&str>;
 
-    /// The timeouts of a group: its own, or else the broker's.
+    /// The timeouts of a group, from its group configuration or else from the broker's defaults.
     fn timing(&self, protocol: GroupProtocol, group: &str) -> GroupTiming;
 
-    /// The other configuration of a Streams group.
+    /// The assignor configuration of a Streams group.
     fn streams_config(&self, group: &str) -> StreamsConfig;
 }
 
@@ -38,7 +38,7 @@ pub struct StreamsConfig {
     pub rack_tags: Vec<Str>,
 }
 
-/// The timeouts of one group. Their names begin with its protocol.
+/// The timeouts of one group. The full setting names are prefixed with the group's protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupTiming {
     /// `session.timeout.ms`.

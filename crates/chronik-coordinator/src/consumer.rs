@@ -1,9 +1,8 @@
 //! A group of the consumer protocol (KIP-848): the coordinator assigns, and members reconcile one by one.
 //!
-//! Keeps I10: a member gets a partition only when no other member has it or is still revoking it.
-//! The members of a share group run on the same code, with their own assignor and records. They share
-//! partitions, so they take their target at once.
-//! Absent: regular expressions, which the shell matches with the member's ACLs.
+//! Keeps I10: a member gets a partition only when no other member has it or is still revoking it. Share groups use the
+//! same code, with their own assignor and records. Their members share partitions, so they adopt their target
+//! assignment immediately. Absent: matching regular expressions, which the server does with the member's ACLs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,10 +41,10 @@ pub(crate) use state::Change;
 pub(crate) type ConsumerGroup = Membership<Consumers>;
 pub(crate) type Outcome = membership::Outcome<ConsumerOutcome>;
 
-/// What a consumer or share group knows besides its records.
+/// The state of a consumer or share group that is not stored in its records.
 #[derive(Debug, Default)]
 pub(crate) struct Consumers {
-    /// The version of the metadata that the stored hash of the subscribed topics is known to match.
+    /// The metadata version at which the stored hash of the subscribed topics was last verified.
     topics_checked: Option<u64>,
     /// For stored regular expressions: when each was last matched, and with which metadata version.
     matched: BTreeMap<Str, (Instant, u64)>,
@@ -164,7 +163,7 @@ impl ConsumerGroup {
         Some(outcome)
     }
 
-    /// Completes a decision whose records were appended, or were not.
+    /// Completes a decision after its append has succeeded or failed.
     pub(crate) fn finish(
         &mut self,
         shared: &mut Shared,
@@ -174,7 +173,7 @@ impl ConsumerGroup {
     ) {
         match appended {
             Ok(()) if outcome.extra.is_conversion => self.start_timers(shared, now),
-            // A group that is too large to convert serves its classic members as it is.
+            // A group that is too large to convert stays a consumer group, and keeps serving its classic members.
             Err(AppendFailed::TooLarge) if outcome.extra.is_conversion => outcome.retry = None,
             Ok(()) | Err(_) => {}
         }
@@ -199,7 +198,7 @@ impl ConsumerGroup {
         self.state.is_subscribed_to(topic)
     }
 
-    /// The bytes that its members, assignments and subscriptions hold.
+    /// The memory used by the group's members, assignments and subscriptions, in bytes.
     pub(crate) const fn weight(&self) -> usize {
         self.state.bytes
     }

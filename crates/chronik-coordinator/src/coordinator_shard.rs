@@ -1,8 +1,8 @@
 //! The interface between a coordinator's state machine and the server task that runs it (the shell).
 //!
 //! The crate's documentation shows the order of the calls. Keeps I9: [`finish`] replays a decision's records only after
-//! their append, so the state has nothing that is not in the log. The only outputs are records and responses. Other
-//! work, such as writing markers, is fetched with a request that is parked until there is some.
+//! their append, so the state has nothing that is not in the log. The only outputs are records and responses. The
+//! server fetches other work, such as markers to write, with a request that stays parked until there is work.
 //!
 //! [`finish`]: CoordinatorShard::finish
 
@@ -21,9 +21,9 @@ use crate::encoding::ReplayError;
 pub trait CoordinatorShard: Sized + Send + 'static {
     /// The configuration, and the resources that a node's shards share.
     type Settings: Clone + Send + Sync + 'static;
-    /// The requests that it handles.
+    /// The requests that the shard handles.
     type Request: Send + 'static;
-    /// Its responses.
+    /// The shard's responses.
     type Reply: Send + 'static;
     /// The state of a decision whose append is pending.
     type FollowUp;
@@ -35,7 +35,7 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     /// continues.
     fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), ReplayError>;
 
-    /// Replays a record of a transactional batch. A state machine that writes none ignores it.
+    /// Replays a record of a transactional batch. A state machine that writes no such batches ignores it.
     fn replay_transactional(
         &mut self,
         _producer: ProducerId,
@@ -48,16 +48,16 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     /// Replays the marker that ends a producer's transaction in this log.
     fn replay_marker(&mut self, _producer: ProducerId, _result: TransactionResult) {}
 
-    /// The kind of batch that the shell appends for a decision.
+    /// The kind of batch that the server appends for a decision.
     fn batch_kind(_decision: &Decision<Self::FollowUp>) -> BatchKind {
         BatchKind::Plain
     }
 
-    /// The log has been read, and requests may come.
+    /// Called when the whole log has been replayed, before the first request.
     fn loaded(&mut self, now: Now);
 
-    /// Decides a request; [`Self::finish`] must follow. The response comes from that call or a later one. Until then
-    /// only state outside the log may change, such as the parked requests.
+    /// Decides a request. [`Self::finish`] must be called next, and the response comes from that call or a later one.
+    /// Until then only state that is not in the log may change, such as the parked requests.
     fn handle(
         &mut self,
         now: Now,
@@ -80,21 +80,21 @@ pub trait CoordinatorShard: Sized + Send + 'static {
         appended: Result<(), AppendFailed>,
     ) -> Vec<Answer<Self::Reply>>;
 
-    /// Topics, their partition counts, ACLs or group configurations have changed. The shell also calls
-    /// this between [`Self::loaded`] and the first request. Calls may arrive out of order.
+    /// Called when topics, their partition counts, ACLs or group configurations have changed. The server also calls it
+    /// between [`Self::loaded`] and the first request. Calls may arrive out of order.
     fn metadata_changed(&mut self, _now: Now, _metadata: Arc<dyn ClusterMetadata>) {}
 
-    /// Topics were deleted. [`Self::due`] later returns the tombstones for any state about them.
+    /// Called when topics were deleted. [`Self::due`] later returns the tombstones for any state about them.
     fn topics_deleted(&mut self, _now: Now, _topics: &[(Str, TopicId)]) {}
 
     /// Treats all topics but the `known` ones as deleted, because the previous coordinator may have failed before it
     /// cleaned up. The metadata must be at least as new as the log.
     fn unknown_topics(&mut self, _known: impl Fn(TopicId) -> bool) {}
 
-    /// Whether a follower has the memory to keep this state.
+    /// Whether there is enough free memory for a follower to keep this shard loaded.
     fn may_stay_warm(&self) -> bool;
 
-    /// This node is no longer the coordinator. Returns the responses to all parked requests.
+    /// Called when this node is no longer the coordinator. Returns the responses to all parked requests.
     #[must_use = "clients are waiting for these responses"]
     fn unload(self) -> Vec<Answer<Self::Reply>>;
 

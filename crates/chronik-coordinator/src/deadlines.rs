@@ -1,18 +1,18 @@
-//! Deadlines in the order of time: an idle group costs nothing until its own is reached.
+//! Timers ordered by deadline, so that an idle group costs nothing until one of its timers is due.
 //!
-//! A deadline here says when to look, not what to do: what is true stands at the group or the
-//! member. A session that a heartbeat has prolonged is therefore not moved here; it is looked at
-//! when it first would have ended, and put back.
+//! A timer only says when to check; the actual deadline is kept in the group or the member. So a heartbeat that extends
+//! a session does not move its timer. The timer fires at the original time, and is then armed again for the new
+//! deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::Str;
 use chronik_types::Instant;
 
-/// What to look at.
+/// What a timer checks when it fires.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Kind {
-    /// The end of the joining phase.
+    /// The end of the join phase.
     Join,
     /// The time by which all members must have synced.
     Sync,
@@ -37,7 +37,7 @@ pub(crate) struct Timer {
     pub(crate) kind: Kind,
 }
 
-/// At most one deadline for each timer.
+/// A queue of timers, with at most one deadline for each.
 #[derive(Debug)]
 pub(crate) struct Deadlines<T = Timer> {
     by_time: BTreeSet<(Instant, T)>,
@@ -54,7 +54,7 @@ impl<T> Default for Deadlines<T> {
 }
 
 impl<T: Ord + Clone> Deadlines<T> {
-    /// Looks at `at`, or earlier if that was asked for before.
+    /// Arms the timer for `at`, unless it is already armed for an earlier time.
     pub(crate) fn arm(&mut self, timer: T, at: Instant) {
         match self.by_timer.get(&timer) {
             Some(armed) if *armed <= at => return,

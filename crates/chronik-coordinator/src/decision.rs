@@ -4,18 +4,18 @@ use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TransactionMarker};
 
 use crate::encoding::Record;
 
-/// What a shard decided. The shell appends [`Self::records`] as one batch, if there are any, and
-/// hands the decision back to [`crate::coordinator_shard::CoordinatorShard::finish`] with the outcome, always.
+/// What a shard has decided. The server appends [`Self::records`] as one batch, if there are any. It must then always
+/// pass the decision and the outcome to [`crate::coordinator_shard::CoordinatorShard::finish`].
 #[must_use = "the shard waits for `finish`"]
 #[derive(Debug)]
 pub struct Decision<F> {
-    /// To append, in order, all or none.
+    /// The records to append, in order and atomically.
     pub records: Vec<Record>,
     /// The state that the shard needs to finish the decision.
     pub follow_up: F,
 }
 
-/// The batch that the shell appends for a decision.
+/// The kind of batch that the server appends for a decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BatchKind {
     /// The records, without a producer.
@@ -33,13 +33,13 @@ pub enum AppendFailed {
     UnknownTopicOrPartition,
     /// Fewer in-sync replicas than `min.insync.replicas`.
     NotEnoughReplicas,
-    /// It was not replicated in time.
+    /// The batch was not replicated in time.
     TimedOut,
     /// This node does not lead the partition.
     NotLeader,
     /// The disk failed, or is full.
     Storage,
-    /// The batch is larger than the partition takes.
+    /// The batch exceeds the partition's size limit.
     TooLarge,
     /// The partition's producer state rejects a transactional batch or a marker with this code.
     Rejected(ErrorCode),
@@ -60,7 +60,7 @@ impl AppendFailed {
         }
     }
 
-    /// The error of a marker: the code that any other partition would return.
+    /// The error code for a transaction marker, which is the code that any other partition would return.
     pub const fn marker_error(self) -> ErrorCode {
         match self {
             Self::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
@@ -87,7 +87,7 @@ impl AppendFailed {
     }
 }
 
-/// Identifies a pending request. The shell never reuses a number.
+/// Identifies a pending request. The server never reuses a number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ticket(pub u64);
 
@@ -100,13 +100,13 @@ pub enum After {
     Commit,
 }
 
-/// An answer to a request. A ticket is answered exactly once, unless it was cancelled.
+/// The response to a request. Each ticket gets exactly one response, unless it was cancelled.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Answer<R> {
     /// The request.
     pub ticket: Ticket,
-    /// Its response.
+    /// The response.
     pub reply: R,
-    /// When to send it.
+    /// When to send the response.
     pub after: After,
 }

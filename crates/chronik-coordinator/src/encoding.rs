@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! key:   i16 type, message
-//! value: i16 version, message; none is a tombstone
+//! value: i16 version, message; a null value is a tombstone
 //! ```
 
 use std::fmt;
@@ -16,29 +16,29 @@ use chronik_protocol::{DecodeError, Decoder, EncodeError, Encoder, Limits, Messa
 /// A record to append. Its timestamp is the time of the call that made it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
-    /// What compaction goes by.
+    /// The record's key, which compaction uses.
     pub key: Bytes,
-    /// None is a tombstone.
+    /// The record's value. `None` is a tombstone.
     pub value: Option<Bytes>,
 }
 
-/// A record that cannot be read. Nothing was done; the log is good for the rest.
+/// Why a record cannot be read. The record has no effect, and the rest of the log can still be replayed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReplayError {
     /// There is no key.
     NoKey,
-    /// No record of the topic has this type.
+    /// The record type is unknown in this topic.
     UnknownType(i16),
-    /// The value is in a version that is not known.
+    /// The value has an unknown version.
     UnknownVersion {
         /// The type of the record.
         record_type: i16,
         /// The version.
         version: i16,
     },
-    /// The state of a transaction is not one that is stored.
+    /// The record has a transaction state that is never stored.
     UnknownTransactionState(i8),
-    /// Bytes that do not say what their type promises.
+    /// The bytes cannot be decoded as their record type.
     Malformed(DecodeError),
 }
 
@@ -68,7 +68,7 @@ impl From<DecodeError> for ReplayError {
     }
 }
 
-/// The type of a share group's state of a partition, which is Chronik's own.
+/// The record type for a share group's state of one partition. This type is specific to Chronik.
 pub(crate) const SHARE_STATE_TYPE: i16 = 10_000;
 /// The version in which offsets are written.
 const OFFSET_VERSION: i16 = 4;
@@ -98,7 +98,7 @@ pub(crate) fn offset(
     key: &OffsetCommitKey,
     value: &OffsetCommitValue,
 ) -> Result<Record, EncodeError> {
-    // Only v1 can say when an offset expires.
+    // Only v1 has a field for the offset's expiry time.
     let version = match value.expire_timestamp {
         ..0 => OFFSET_VERSION,
         _ => 1,
@@ -141,7 +141,7 @@ pub(crate) fn record(
     })
 }
 
-/// A message with its type or version before it.
+/// Encodes a message, prefixed with its type or version.
 pub(crate) fn tagged<M: Message>(
     tag: i16,
     message: &M,

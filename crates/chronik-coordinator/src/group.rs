@@ -12,7 +12,7 @@ pub(crate) mod share_state;
 pub(crate) mod shared;
 pub(crate) mod view;
 
-/// The bytes that a group of this id holds by itself: its fields and its deadlines.
+/// The memory used by a group with this id, in bytes, counting only its own fields and timers.
 pub(crate) fn group_weight(id: &str) -> usize {
     1024 + id.len()
 }

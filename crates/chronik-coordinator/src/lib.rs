@@ -1,24 +1,23 @@
-//! The state machines of coordinators, without I/O: what they have in common, groups with their
-//! members and committed offsets, and [`transaction`]s.
+//! The state machines of the coordinators, without I/O: their common interface, groups with their members and committed
+//! offsets, and [`transaction`]s.
 //!
-//! A [`CoordinatorShard`] is the state of one partition of the topic in which a coordinator keeps
-//! its records. [`GroupShard`] is that of `__consumer_offsets`: every group whose id hashes to the
-//! partition. A shell owns the shard and feeds it one thing at a time:
+//! A [`CoordinatorShard`] is the state of one partition of the topic in which a coordinator keeps its records.
+//! [`GroupShard`] is the shard for a partition of `__consumer_offsets`, and has every group whose id hashes to that
+//! partition. A server task (the shell) owns the shard and passes it one event at a time:
 //!
 //! ```text
 //! request ──► handle(now, request, ticket) ─┐
 //! time    ──► due(now) ─────────────────────┴─► Decision { records }
 //!                                                   │ the shell appends the records as one batch
-//!                    answers ◄── finish(now, decision, Ok | AppendFailed)
-//! log     ──► replay(key, value) ..., loaded(now)      the same fold that finish uses
+//!                  responses ◄── finish(now, decision, Ok | AppendFailed)
+//! log     ──► replay(key, value) ..., loaded(now)      finish replays records in the same way
 //! ```
 //!
-//! Between `handle` (or `due`) and `finish` nothing else is fed in. What the log says and what
-//! the shard holds cannot differ: committed offsets and stored group metadata change only by
-//! [`CoordinatorShard::replay`] (I9); who waits, sessions and a rebalance under way are soft state,
-//! which a new coordinator starts without. A group has one generation at a time, and only its
-//! current members commit, sync and own partitions (I10).
-//! Absent on purpose: no runtime, no files, no clock, no entropy; `now` and random ids are handed in.
+//! No other call is made between `handle` (or `due`) and `finish`. The shard cannot diverge from the log, because
+//! committed offsets and stored group metadata change only in [`CoordinatorShard::replay`] (I9). Parked requests,
+//! sessions and a rebalance in progress are not stored, so a new coordinator starts without them. A group has one
+//! generation at a time, and only its current members commit, sync and own partitions (I10). Absent on purpose: a
+//! runtime, files, a clock and randomness. The caller passes in `now` and random ids.
 
 mod assignor;
 mod classic;

@@ -1,4 +1,4 @@
-//! The members of a group whose coordinator assigns: a consumer, share or Streams group.
+//! The members of a group in which the coordinator computes the assignment: a consumer, share or Streams group.
 //!
 //! ```text
 //!        a member joins               the target is computed          all members have their target
@@ -32,10 +32,11 @@ use crate::group::request::CommitTopic;
 use crate::group::shared::Shared;
 use crate::group::view::GroupState;
 
-/// The wait after the records of a timer could not be appended.
+/// The backoff before a timer fires again after its records could not be appended.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);
 
-/// The behaviour that differs between group types. A value holds the group's state that is not stored in records.
+/// The behaviour that differs between group types. A value of the implementing type holds the group's state that is not
+/// stored in records.
 pub(crate) trait GroupType: Debug + Default + Sized + 'static {
     /// A member's subscription and settings.
     type Member: Clone + Debug;
@@ -74,7 +75,7 @@ pub(crate) trait GroupType: Debug + Default + Sized + 'static {
     /// The memory that a change's value uses, in bytes.
     fn weight(change: &Change<Self>) -> usize;
 
-    /// Updates the index, after the state has replaced the value that `old` has.
+    /// Updates the index after a change was applied to the state. `old` has the previous value.
     fn reindex(state: &mut State<Self>, old: &Change<Self>);
 
     /// The member epoch since which a member has consumed a partition without interruption.
@@ -91,7 +92,7 @@ pub(crate) trait GroupType: Debug + Default + Sized + 'static {
     /// Arms the group's own timer, if the state needs it.
     fn schedule(group: &Membership<Self>, shared: &mut Shared, now: Now);
 
-    /// Panics unless it agrees with the state.
+    /// Panics if this unstored state disagrees with the stored `state`.
     fn check_invariants(&self, state: &State<Self>);
 }
 
@@ -106,7 +107,7 @@ pub(crate) struct Membership<T: GroupType> {
     pub(crate) state: State<T>,
     /// State that is not stored.
     pub(crate) soft: T,
-    /// Whether its events show a rebalance that has not ended.
+    /// Whether the group's events show a rebalance that has not ended.
     is_rebalancing: bool,
     pub(crate) events: Events,
 }
@@ -117,7 +118,7 @@ pub(crate) struct Outcome<X> {
     pub(crate) group: Str,
     pub(crate) has_records: bool,
     pub(crate) events: Vec<String>,
-    /// The member whose session starts again.
+    /// The member whose session timer restarts.
     pub(crate) member: Option<Str>,
     /// Whether the member's epoch or assignment changes.
     pub(crate) has_new_assignment: bool,
@@ -182,7 +183,8 @@ impl<T: GroupType> Membership<T> {
 
     /// Restarts every member's session timer, after a load or a conversion.
     pub(crate) fn start_timers(&self, shared: &mut Shared, now: Now) {
-        // A log with a corrupt range may have an assignment without its member. It times out too.
+        // After a corrupt range in the log, an assignment may exist without its member. It gets a session too, so that
+        // it times out.
         for id in self.state.member_ids() {
             self.restart_session(shared, now, id);
             if !self.state.is_classic(id) && !self.state.current(id).revoking.is_empty() {
@@ -204,7 +206,7 @@ impl<T: GroupType> Membership<T> {
         shared.rearm(&self.id, Kind::Session(id.clone()), ends);
     }
 
-    /// A timer that already runs is not postponed.
+    /// Starts the member's rebalance timer. A timer that is already running is not postponed.
     pub(crate) fn start_rebalance_timer(&self, shared: &mut Shared, now: Now, id: &Str) {
         if let Some((id, member)) = self.state.members.get_key_value(id) {
             let ends = now.instant + T::rebalance_timeout(member);
@@ -212,8 +214,8 @@ impl<T: GroupType> Membership<T> {
         }
     }
 
-    /// Sets the timers and logs the events of a decision whose records were appended, or were not.
-    /// Returns the stored id of the outcome's member.
+    /// Sets the timers and logs the events of a decision, after its append has succeeded or failed. Returns the stored
+    /// id of the outcome's member.
     pub(crate) fn conclude(
         &mut self,
         shared: &mut Shared,

@@ -1,10 +1,10 @@
-//! The memory that all shards of a node share, as an estimate.
+//! The memory budget that all shards of a node share. Usage is estimated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The bytes that all shards of one coordinator may hold. Records of the log are always loaded and
-/// counted; new members, offsets and transactional ids that would exceed it are refused.
+/// The memory budget of all shards of one coordinator. Records in the log are always loaded and counted. New members,
+/// offsets and transactional ids that would exceed the budget are refused.
 #[derive(Debug)]
 pub struct CoordinatorMemory {
     max: usize,
@@ -12,7 +12,7 @@ pub struct CoordinatorMemory {
 }
 
 impl CoordinatorMemory {
-    /// Room for `max` bytes.
+    /// Creates a budget of `max` bytes.
     pub const fn new(max: usize) -> Self {
         Self {
             max,
@@ -20,7 +20,7 @@ impl CoordinatorMemory {
         }
     }
 
-    /// What is held, in bytes; what was loaded may be more than the room has.
+    /// The memory in use, in bytes. It can exceed the budget, because records in the log are always loaded.
     pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
@@ -30,25 +30,26 @@ impl CoordinatorMemory {
         self.max
     }
 
-    /// Whether there is as much left as is used: for what others need more, if they need it.
+    /// Whether at least half of the budget is free. Optional state is kept only then, so that it does not crowd out
+    /// required state.
     pub fn is_half_free(&self) -> bool {
         self.used() <= self.max / 2
     }
 
-    /// Whether `bytes` more fit. Shards that ask at the same time may all be told so: each goes
-    /// beyond by one request at most.
+    /// Whether `bytes` more fit into the budget. Concurrent checks by several shards may all succeed, so each shard can
+    /// exceed the budget by at most one request.
     fn fits(&self, bytes: usize) -> bool {
         bytes == 0 || self.used().saturating_add(bytes) <= self.max
     }
 
-    /// The same for members that are there, who have as much again: a node that has taken over the
-    /// groups of another one may hold more than its room, and these still have to rebalance (I12).
+    /// Like [`Self::fits`], but for existing members, whose limit is twice the budget. A node that has taken over
+    /// another node's groups may exceed its budget, and those groups must still be able to rebalance (I12).
     fn fits_known(&self, bytes: usize) -> bool {
         self.used().saturating_add(bytes) <= self.max.saturating_mul(2)
     }
 }
 
-/// A room is equal to itself only.
+/// Budgets are compared by identity.
 impl PartialEq for CoordinatorMemory {
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq(self, other)
@@ -57,7 +58,7 @@ impl PartialEq for CoordinatorMemory {
 
 impl Eq for CoordinatorMemory {}
 
-/// A shard's part of what is used. Given back when it is dropped.
+/// One shard's share of the memory in use. It is released on drop.
 #[derive(Debug)]
 pub(crate) struct Charge {
     room: Arc<CoordinatorMemory>,
@@ -81,7 +82,7 @@ impl Charge {
         self.room.fits_known(bytes)
     }
 
-    /// What held `before` bytes holds `after` now.
+    /// Changes the charge for one item from `before` to `after` bytes.
     pub(crate) fn change(&mut self, before: usize, after: usize) {
         if after >= before {
             self.bytes += after - before;

@@ -2,10 +2,10 @@
 
 use chronik_types::PartitionId;
 
-/// The partition of a group among `partitions`, which is at least 1, as every Kafka has it.
+/// Returns the partition of a group, computed as Kafka does. `partitions` is the partition count, at least 1.
 pub fn partition_of(group: &str, partitions: i32) -> PartitionId {
     let hash = java_hash(group);
-    // The least number has no positive counterpart.
+    // `i32::MIN` has no absolute value, so it maps to 0.
     let hash = hash.checked_abs().unwrap_or(0);
     PartitionId::new(hash % partitions.max(1))
 }

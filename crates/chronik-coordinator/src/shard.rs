@@ -88,8 +88,8 @@ struct Expunge {
     group: Str,
     topic: Str,
     topic_id: TopicId,
-    /// For offsets without a topic id: one committed after this time belongs to a new topic of the same name. If the
-    /// time is unknown, they are all kept.
+    /// When the topic was deleted, for offsets without a topic id. An offset committed later belongs to a new topic of
+    /// the same name. If the time is unknown, all offsets without a topic id are kept.
     deleted_at: Option<Timestamp>,
 }
 
@@ -114,9 +114,10 @@ pub struct GroupShard {
     /// The index of the last replayed offset's group. Consecutive records often have the same group.
     last: usize,
     expunge: VecDeque<Expunge>,
-    /// Jobs whose tombstones would also remove a pending offset of a newer topic of the same name.
+    /// Jobs that wait for a transaction marker, because their tombstones would also remove a pending offset of a newer
+    /// topic of the same name.
     expunge_after_marker: Vec<Expunge>,
-    /// When to try again to expunge.
+    /// When to retry the jobs in `expunge`.
     expunge_at: Instant,
 }
 
@@ -177,7 +178,7 @@ impl CoordinatorShard for GroupShard {
         }
     }
 
-    /// Members have a whole session timeout from now.
+    /// Starts a full session timeout for every member.
     fn loaded(&mut self, now: Now) {
         for group in self.groups.values_mut() {
             group.loaded(&mut self.shared, now);
@@ -283,7 +284,8 @@ impl CoordinatorShard for GroupShard {
         {
             group.finish_replacement(&mut self.shared, now, replacement, appended);
         }
-        // A batch that converts a group removes it first, and the group must keep its events.
+        // Empty groups are removed only after the whole batch, because a conversion first deletes the group, which must
+        // keep its events.
         let mut emptied = Vec::new();
         if appended.is_ok() {
             if let Step::Consumer(outcome) = &step {
@@ -320,7 +322,7 @@ impl CoordinatorShard for GroupShard {
         }
         self.shared.cluster = metadata;
         if known == 0 {
-            // The session timeouts of the groups were not known when the log was loaded.
+            // Restart the timers, because the groups' session timeouts were not known when the log was loaded.
             for group in self.groups.values() {
                 group.start_timers(&mut self.shared, now);
             }
@@ -395,7 +397,7 @@ impl CoordinatorShard for GroupShard {
 }
 
 impl GroupShard {
-    /// A parked request's client has disconnected. Its member stays in the group, and gets no response.
+    /// Cancels a parked request whose client has disconnected. The member stays in the group, and gets no response.
     pub fn cancel(&mut self, ticket: Ticket) {
         if let Some((group, member)) = self.shared.parked.remove(&ticket)
             && let Some(group) = self.groups.get_mut(&group).and_then(Group::classic)
@@ -469,7 +471,7 @@ impl GroupShard {
         Some(group.view(&self.shared, offsets_max))
     }
 
-    /// As [`Self::group`], with its subscriptions and its expiry.
+    /// Like [`Self::group`], but also returns the group's subscribed topics and expiry time.
     pub fn reading(&self, id: &str, offsets_max: usize) -> Option<GroupReading> {
         Some(self.groups.get(id)?.reading(&self.shared, offsets_max))
     }
@@ -484,8 +486,8 @@ impl GroupShard {
         self.groups.get(group)?.offsets.get(topic, partition)
     }
 
-    /// The committed offsets of the groups that have members, or of those that have none: group,
-    /// topic, partition, offset.
+    /// The committed offsets of the groups with members, or of the groups without, as `have_members` selects. Each item
+    /// is the group, topic, partition and offset.
     pub fn offsets_of(
         &self,
         have_members: bool,
@@ -554,7 +556,7 @@ impl GroupShard {
             }
             Step::Expire { group } => {
                 if appended.is_err() && self.groups.contains_key(&group) {
-                    // A check that was to continue at once would repeat the failing append.
+                    // Postpone the next check, because an immediate one would repeat the failing append.
                     self.shared.disarm(&group, Kind::Expiry);
                     self.shared.schedule_retention_check(&group, now);
                 }

@@ -7,57 +7,57 @@ use chronik_types::{Instant, LeaderEpoch, Offset, Timestamp};
 use crate::chunk::Sizes;
 use crate::draft::LogView;
 
-/// How far a topic is tiered.
+/// The stage of tiering that a topic is in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum TieringState {
-    /// It is only backed up.
+    /// The topic is only backed up.
     #[default]
     Off,
-    /// It has `remote.storage.enable=true`, and waits for its store's id.
+    /// The topic has `remote.storage.enable=true`, and is waiting for the id of its store.
     Enabled,
-    /// It has the id. Only the eviction moves its log's start.
+    /// The topic has the id of its store. Only eviction advances the start of its local log.
     Active,
 }
 
 /// A partition that this node leads, at one moment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionView {
-    /// By the monotonic clock.
+    /// The current time on the monotonic clock.
     pub now: Instant,
     /// The latest time that the wall clock has shown.
     pub wall: Timestamp,
-    /// `None` while the wall clock may be far off. No record expires then.
+    /// The wall clock time, or `None` while the clock may be far off. No record expires while it is `None`.
     pub trusted_wall: Option<Timestamp>,
-    /// Whether the node deletes what has left the restore window.
+    /// Whether the node deletes objects that are older than the restore window.
     pub is_swept: bool,
     /// The leader's log.
     pub log: LogView,
-    /// The present one.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Exclusive.
+    /// The high watermark (exclusive).
     pub high_watermark: Offset,
-    /// Exclusive.
+    /// The last stable offset (exclusive).
     pub last_stable_offset: Offset,
-    /// Whether the high watermark is not below that of an earlier leader.
+    /// Whether the high watermark has reached that of every earlier leader.
     pub has_caught_up: bool,
-    /// That of its topic.
+    /// The tiering state of the partition's topic.
     pub tiering: TieringState,
-    /// Clients have asked to delete the records below this offset.
+    /// Clients have requested the deletion of the records below this offset.
     pub trim_wanted: Offset,
-    /// The start that a manifest must have before a deletion can take effect, if one waits.
+    /// If a deletion is pending, the log start offset that a manifest must have before the deletion can take effect.
     pub pending_trim: Option<Offset>,
     /// `retention.ms`, if it applies.
     pub retention_ms: Option<u64>,
     /// `retention.bytes`, if it applies.
     pub retention_bytes: Option<u64>,
-    /// Retention keeps the records from this offset on, because the topic's table lacks them.
+    /// Retention keeps the records from this offset on, because they are not in the topic's table yet.
     pub table_hold: Option<Offset>,
     /// Why nothing can be uploaded now.
     pub obstacle: Option<String>,
 }
 
 impl PartitionView {
-    /// Retention deletes the records from before this time.
+    /// Returns the time before which records have expired by retention.
     #[must_use]
     pub fn expired_before(&self) -> Timestamp {
         let retention = self.retention_ms.and_then(|ms| i64::try_from(ms).ok());
@@ -67,7 +67,7 @@ impl PartitionView {
         }
     }
 
-    /// The high watermark now, if it has everything that is committed.
+    /// Samples the high watermark. Returns `None` while it may be below that of an earlier leader.
     #[must_use]
     pub fn sample(&self) -> Option<Sample> {
         self.has_caught_up.then_some(Sample {
@@ -77,12 +77,12 @@ impl PartitionView {
     }
 }
 
-/// The high watermark at a time.
+/// The high watermark at a point in time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sample {
-    /// By the wall clock.
+    /// The wall clock time of the sample.
     pub time: Timestamp,
-    /// Exclusive.
+    /// The high watermark (exclusive).
     pub offset: Offset,
 }
 
@@ -91,7 +91,7 @@ pub struct Sample {
 pub struct UploadSettings {
     /// `chronik.remote.upload.interval.ms`
     pub interval: Duration,
-    /// Of chunks and pages.
+    /// The sizes of chunks and pages.
     pub sizes: Sizes,
 }
 
@@ -102,7 +102,7 @@ impl UploadSettings {
         (self.interval / 4).min(Duration::from_secs(1))
     }
 
-    /// How long after a round's beginning the high watermarks are sampled.
+    /// The delay between the start of an upload round and the sampling of the high watermarks.
     #[must_use]
     pub fn margin(&self) -> Duration {
         (self.interval / 25).min(Duration::from_secs(2))

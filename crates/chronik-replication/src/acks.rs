@@ -1,4 +1,4 @@
-//! A producer's `acks`, and the error when the ISR is too small for them.
+//! A producer's `acks` setting, and the error for an ISR that is too small for it.
 
 /// How many in-sync replicas a produce with acks=all needs, at least 1: the effective
 /// `min.insync.replicas`.
@@ -12,12 +12,13 @@ pub enum Acks {
     None,
     /// `acks=1`: the leader's log has the records, with the topic's durability.
     Leader,
-    /// `acks=all`: every in-sync replica has them.
+    /// `acks=all`: every in-sync replica has the records.
     All,
 }
 
 impl Acks {
-    /// From the wire: 0, 1 or -1; anything else is refused with INVALID_REQUIRED_ACKS.
+    /// Parses the wire value: 0, 1 or -1. Returns `None` for any other value, which is rejected with
+    /// INVALID_REQUIRED_ACKS.
     pub const fn from_wire(acks: i16) -> Option<Self> {
         match acks {
             0 => Some(Self::None),

@@ -1,4 +1,4 @@
-//! When a `quorum-memory` follower syncs the backlog that it has replicated.
+//! Decides when a `quorum-memory` follower syncs the backlog that it has replicated.
 //!
 //! ```text
 //!         appended below the leader's high watermark            reached it
@@ -14,29 +14,29 @@ use std::time::Duration;
 
 use chronik_types::{Instant, Offset};
 
-/// After a sync, records that arrive for this long count as new. Under load a follower outside the ISR
-/// is often just behind the high watermark, and would otherwise sync for ever.
+/// For this long after a sync, arriving records do not count as backlog. Under load, a follower outside the ISR is
+/// often just behind the high watermark, and would otherwise sync for ever.
 const JOIN_TIME: Duration = Duration::from_secs(5);
 
 /// Records that a follower has appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Replicated {
-    /// The log end offset before them.
+    /// The log end offset before the append.
     pub start: Offset,
-    /// The log end offset after them.
+    /// The log end offset after the append.
     pub end: Offset,
-    /// The leader's high watermark when it sent them.
+    /// The leader's high watermark when it sent the records.
     pub high_watermark: Offset,
 }
 
-/// The unsynced backlog of one follower. A method that returns true asks for a sync of the whole log, whose
-/// end goes to [`Self::on_synced`].
+/// The unsynced backlog of one follower. When a method returns true, the caller must sync the whole log and then call
+/// [`Self::on_synced`].
 #[derive(Clone, Debug, Default)]
 pub struct BacklogSync {
-    /// No sync that has started covers the backlog.
+    /// Whether there is a backlog that no started sync covers.
     has_backlog: bool,
     syncs_running: u32,
-    /// A running sync started after the follower had caught up.
+    /// Whether a running sync started after the follower had caught up.
     has_caught_up: bool,
     joins_until: Option<Instant>,
 }
@@ -47,7 +47,7 @@ impl BacklogSync {
         self.has_backlog || self.syncs_running > 0
     }
 
-    /// The follower has appended records.
+    /// Called after the follower has appended records. Returns whether to start a sync.
     #[must_use]
     pub fn on_append(&mut self, now: Instant, records: Replicated) -> bool {
         let is_joining = self.has_caught_up || self.joins_until.is_some_and(|until| now < until);
@@ -59,8 +59,8 @@ impl BacklogSync {
         self.start_sync()
     }
 
-    /// The follower has a new leader or a truncated log, so no further records may come. With
-    /// `may_have_backlog` the log may hold a backlog that an earlier process appended.
+    /// Called after a leader change or a truncation, when no further records may arrive. Returns whether to start a
+    /// sync. Set `may_have_backlog` if the log may hold a backlog that an earlier process appended.
     #[must_use]
     pub fn on_restart(&mut self, may_have_backlog: bool) -> bool {
         self.has_caught_up = false;
@@ -68,7 +68,7 @@ impl BacklogSync {
         (self.has_backlog || may_have_backlog) && self.start_sync()
     }
 
-    /// A sync has ended.
+    /// Called when a sync has finished.
     pub fn on_synced(&mut self, now: Instant) {
         self.syncs_running -= 1;
         if self.syncs_running == 0 && std::mem::take(&mut self.has_caught_up) {

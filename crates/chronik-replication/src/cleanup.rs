@@ -1,4 +1,4 @@
-//! What replicas of a compacted partition exchange, so that none misses a tombstone or a transaction
+//! The messages that replicas of a compacted partition exchange, so that no replica misses a tombstone or a transaction
 //! marker (decision 0032).
 //!
 //! ```text
@@ -7,9 +7,9 @@
 //!    └─► continue, adopt the offset (an empty log), or rebuild (a stale log)
 //! ```
 //!
-//! The follower checks each notice before it appends the records that came with it. Safety rests on that
-//! check alone; the leader waits for its followers so that the check rarely fails. Keeps I8 and I11.
-//! Absent: compaction and the old log (`chronik-log`).
+//! The follower checks each notice before it appends the records that came with it. Safety depends on that check alone.
+//! The leader waits for its followers to compact only so that the check rarely fails. Keeps I8 and I11. Absent:
+//! compaction, and the old log that is kept during a rebuild (`chronik-log`).
 
 use chronik_types::Offset;
 use chronik_variants::BrokenVariant;
@@ -17,21 +17,22 @@ use chronik_variants::BrokenVariant;
 /// How far one log is compacted. Both offsets are exclusive, and `removal` is at most `cleaned`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Compacted {
-    /// Below it the log has no record that a tombstone or marker there applies to.
+    /// Compaction has applied every tombstone and marker below this offset: the records that they delete or abort are
+    /// gone.
     pub cleaned: Offset,
-    /// Below it the log may lack tombstones and markers.
+    /// Below this offset, tombstones and markers may have been removed from the log.
     pub removal: Offset,
 }
 
 impl Compacted {
-    /// Stands for a log that needs no comparison.
+    /// A value for which [`Self::may_mix`] is always true, for a log that needs no comparison.
     pub const MIXES_WITH_ANY: Self = Self {
         cleaned: Offset::new(i64::MAX),
         removal: Offset::ZERO,
     };
 
-    /// Whether batches of the two logs from `start` on may be mixed: neither has a record whose
-    /// tombstone or marker the other may lack.
+    /// Whether batches of the two logs from `start` on may be combined in one log. That is safe if neither log has a
+    /// record whose tombstone or marker the other log may have removed.
     #[must_use]
     pub fn may_mix(self, other: Self, start: Offset) -> bool {
         let is_safe = |a: Self, b: Self| b.removal <= a.cleaned.max(start);
@@ -44,18 +45,20 @@ impl Compacted {
 pub struct CleanupReport {
     /// See [`Compacted::cleaned`].
     pub cleaned: Offset,
-    /// It still has its old log, which it would lead with. It must not join the ISR.
+    /// Whether the follower is rebuilding its log. It must not join the ISR meanwhile, because it still has its old log
+    /// and would use that as the leader.
     pub is_rebuilding: bool,
 }
 
-/// What a leader sends with its records. It is taken after they were read.
+/// The compaction state that a leader sends with its records. It is captured after the records were read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CleanupNotice {
-    /// The leader's log.
+    /// How far the leader's log is compacted.
     pub leader: Compacted,
-    /// A log that reaches this offset has everything that is committed.
+    /// A log that reaches this offset has all committed records.
     pub join_offset: Offset,
-    /// The follower is outside the ISR and the ELR, and by its last report may not join.
+    /// Whether the follower is outside the ISR and the ELR, and by its last report has not compacted far enough to
+    /// join.
     pub is_stale: bool,
 }
 
@@ -63,16 +66,16 @@ pub struct CleanupNotice {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub enum CleanupStep {
-    /// Raise the removal offset to the leader's, as far as this log is compacted, and append.
+    /// Raise the removal offset to the leader's, but not beyond this log's cleaned offset. Then append.
     Continue,
     /// The log is empty: store the leader's removal offset, then fetch again.
     Adopt,
-    /// Keep the log as the old one, and replicate the partition again from its start.
+    /// Keep the current log as the old log, and replicate the partition again from its start.
     Rebuild,
 }
 
 impl CleanupNotice {
-    /// The step for a follower whose log has these `offsets`.
+    /// Returns the next step for a follower whose log spans `offsets`.
     pub fn step(&self, own: Compacted, offsets: std::ops::Range<Offset>) -> CleanupStep {
         let leader = self.leader;
         if offsets.is_empty() {
@@ -81,7 +84,8 @@ impl CleanupNotice {
                 false => CleanupStep::Adopt,
             };
         }
-        // A stale log that has all its tombstones is rebuilt too: it could not be repaired from others.
+        // A stale log is rebuilt even if it has all its tombstones, because it could not be repaired from other
+        // replicas.
         let from = match self.is_stale {
             true if own.cleaned < leader.removal => Offset::ZERO,
             _ => offsets.end,

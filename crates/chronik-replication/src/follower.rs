@@ -23,10 +23,10 @@ use chronik_variants::BrokenVariant;
 use self::response_check::ResponseCheck;
 pub use self::response_check::{Checked, FetchedBatches};
 
-/// The longest backoff after an error. It is shorter than Kafka's `replica.fetch.backoff.ms` of a second: a new leader
-/// may be the last to learn of its election, and commits nothing while its followers pause.
+/// The longest backoff after an error. It is shorter than Kafka's `replica.fetch.backoff.ms` of one second, because a
+/// new leader may be the last to learn of its election, and commits nothing while its followers back off.
 const PAUSE: Duration = Duration::from_millis(25);
-/// The first pause in a leader epoch, which doubles from there: the leader usually applies the same
+/// The first backoff in a leader epoch, which then doubles. It is short because the leader usually applies the same
 /// metadata a moment later.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
@@ -39,7 +39,7 @@ pub struct FollowerLog<'a> {
     pub durable_end: Option<Offset>,
     /// The log end offset.
     pub log_end: Offset,
-    /// The epoch of the last record, not of an epoch that began without one.
+    /// The leader epoch of the last record. A later epoch without records does not count.
     pub last_epoch: Option<LeaderEpoch>,
     /// Returns the largest epoch not above the given one, and its end offset, as OffsetForLeaderEpoch does.
     pub epoch_end: &'a dyn Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
@@ -58,7 +58,8 @@ pub struct FetchPosition {
     pub log_start: Offset,
     /// The exclusive end of the synced records.
     pub durable_offset: Option<Offset>,
-    /// The follower's high watermark. A leader with a higher one sends it, which replaces a lost or ignored response.
+    /// The follower's high watermark. The leader responds whenever its own is higher, which makes up for a lost or
+    /// ignored response.
     pub high_watermark: Offset,
 }
 
@@ -67,7 +68,7 @@ pub struct FetchPosition {
 pub struct Diverging {
     /// The leader's largest epoch not above the last fetched one.
     pub epoch: LeaderEpoch,
-    /// Exclusive end of that epoch at the leader.
+    /// The exclusive end of that epoch in the leader's log.
     pub end_offset: Offset,
 }
 
@@ -82,12 +83,12 @@ pub struct FetchAnswer {
     pub high_watermark: Option<Offset>,
     /// The leader's log start offset, which OFFSET_OUT_OF_RANGE also needs.
     pub log_start: Option<Offset>,
-    /// Whether it carries records.
+    /// Whether the response carries records.
     pub has_records: bool,
 }
 
-/// Offsets that follow the leader's. Apply the log start offset first: records below it must not be served as
-/// committed.
+/// The follower's new offsets, taken from the leader's. Apply the log start offset first, because records below it must
+/// not be served as committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Progress {
     /// The new high watermark, for consumers and the checkpoint.
@@ -104,13 +105,13 @@ pub enum FollowerEffect {
     None,
     /// Apply these offsets. There are no records.
     Advance(Progress),
-    /// Append the records, then call [`Follower::on_changed`]. Stop at the first batch of a later epoch: a leader that
-    /// was replaced during its read may have sent its successor's batches.
+    /// Append the records, then call [`Follower::on_changed`]. Stop at the first batch of an epoch after `epoch_max`,
+    /// because a leader that was replaced during its read may have sent its successor's batches.
     Append {
-        /// The epoch in which they were fetched.
+        /// The leader epoch in which the records were fetched.
         epoch_max: LeaderEpoch,
     },
-    /// Truncate the log to here, then [`Follower::on_changed`].
+    /// Truncate the log to this offset, then call [`Follower::on_changed`].
     TruncateTo(Offset),
     /// Delete the whole log and restart it at this offset, then call [`Follower::on_changed`].
     ResetTo(Offset),
@@ -139,7 +140,7 @@ pub struct Follower {
     leader_high_watermark: Offset,
     leader_log_start: Offset,
     activity: Activity,
-    /// The pause after the next error.
+    /// The backoff after the next error.
     backoff: Duration,
     response_check: ResponseCheck,
 }
@@ -154,8 +155,8 @@ enum Activity {
 }
 
 impl Follower {
-    /// Becomes a follower in a new leader epoch, which may have no leader. A new partition epoch alone needs no call.
-    /// Any earlier change of the log must have finished.
+    /// Becomes a follower in a new leader epoch, which may have no leader. Do not call it if only the partition epoch
+    /// has changed. Any earlier change of the log must have finished.
     ///
     /// `unclean_epoch` is the latest leader epoch that began with an unclean election. `known` is the high watermark,
     /// as for [`crate::Leader::new`]. Pass zero for a replica that a reassignment is adding: its log may be left from
@@ -192,27 +193,29 @@ impl Follower {
         self.activity == Activity::Ahead
     }
 
-    /// Whether the log had everything committed at the leader's last response.
+    /// Whether the log had all committed records as of the leader's last response.
     pub fn is_caught_up(&self) -> bool {
         self.leader_high_watermark > Offset::ZERO
             && self.high_watermark >= self.leader_high_watermark
     }
 
-    /// The caller changes the log for a [`crate::CleanupStep`]; [`Self::on_changed`] follows.
+    /// Suspends fetching while the caller changes the log for a [`crate::CleanupStep`]. Call [`Self::on_changed`]
+    /// afterwards.
     pub const fn begin_change(&mut self) {
         self.activity = Activity::Changing;
     }
 
-    /// The log is about to be rebuilt from `log_start`.
+    /// Lowers the high watermark to `log_start`, because the log is about to be rebuilt from there.
     pub fn forget_committed(&mut self, log_start: Offset) {
         self.high_watermark = self.high_watermark.min(log_start);
-        // If the log stays as it is, it must be compared again before anything counts as committed.
+        // If the rebuild does not happen, the log must be compared with the leader's again before any record counts as
+        // committed.
         self.leader_high_watermark = Offset::ZERO;
     }
 
-    /// The next fetch; `None` while the log is changing, during a pause, and while new metadata is needed. Call it
-    /// after every effect, pause and sync. The leader commits by the synced offset, so send it even if a fetch is
-    /// parked.
+    /// Returns the next fetch, or `None` while the log is changing, during a backoff, and while new metadata is needed.
+    /// Call it after every effect, backoff and sync. Send the result even if a fetch is parked at the leader, because
+    /// the leader needs the synced offset to commit.
     pub fn next_fetch(&self, now: Instant, log: &FollowerLog<'_>) -> Option<FetchPosition> {
         let may_fetch = match self.activity {
             Activity::Ready => true,
@@ -263,8 +266,8 @@ impl Follower {
         effect
     }
 
-    /// Holds for every response, because a leader's offsets are compared with the log before they are
-    /// used. `committed` is the high watermark before the response.
+    /// Asserts the invariants of an effect. They hold for any response, because the leader's offsets are validated
+    /// against the log before they are used. `committed` is the high watermark before the response.
     fn check_effect(&self, effect: FollowerEffect, committed: Offset, log: &FollowerLog<'_>) {
         let cut = match effect {
             FollowerEffect::TruncateTo(to) | FollowerEffect::ResetTo(to) => Some(to),
@@ -324,14 +327,14 @@ impl Follower {
         }
     }
 
-    /// The append, truncation or reset has finished. After a failed append, call it before [`Self::on_failed`]: the
-    /// leader's log start offset and high watermark still apply.
+    /// Called when the append, truncation or reset has finished. After a failed append, call it before
+    /// [`Self::on_failed`], because the leader's log start offset and high watermark still apply.
     pub fn on_changed(&mut self, log: &FollowerLog<'_>) -> Option<Progress> {
         self.activity = Activity::Ready;
         self.advance(log)
     }
 
-    /// The log could not be changed. Returns when to fetch again.
+    /// Called when the log could not be changed. Returns when to fetch again.
     pub fn on_failed(&mut self, now: Instant) -> Instant {
         self.activity = Activity::Paused(now + PAUSE);
         now + PAUSE
@@ -361,8 +364,8 @@ impl Follower {
         })
     }
 
-    /// Truncates the diverging records. An epoch that this log lacks ends where the next smaller one does, and the next
-    /// fetch shows whether more must go.
+    /// Truncates the diverging records. If this log lacks the leader's epoch, the end of the next smaller epoch is
+    /// used, and the next fetch shows whether more must be truncated.
     fn truncate_diverging(
         &mut self,
         now: Instant,
@@ -381,8 +384,9 @@ impl Follower {
         self.change(FollowerEffect::TruncateTo(to), to, log)
     }
 
-    /// Handles OFFSET_OUT_OF_RANGE. A log with records ends below the leader's log start offset, because a longer log
-    /// is reported as diverging. An empty log loses nothing by restarting at that offset.
+    /// Handles OFFSET_OUT_OF_RANGE. If the log has records, it must end below the leader's log start offset, because a
+    /// log that is too long is reported as diverging instead. An empty log can restart at that offset without losing
+    /// anything.
     fn on_out_of_range(
         &mut self,
         now: Instant,
@@ -429,7 +433,7 @@ impl Follower {
         effect
     }
 
-    /// Whether all committed records here are older than an unclean election, which may have lost them.
+    /// Whether all committed records in this log are older than an unclean election, which may have lost them.
     fn predates_unclean_election(&self, log: &FollowerLog<'_>) -> bool {
         let Some(unclean) = self.unclean_epoch else {
             return false;

@@ -1,9 +1,10 @@
-//! Decides which nodes step aside, and what a node that is cut off does with its clients (decision 0059).
+//! Decides which nodes step aside (give up their leaderships because they slow down the others), and how a node that is
+//! cut off treats its clients (decision 0059).
 //!
 //! ```text
-//! samples of the disk ─► DiskMonitor ─┐
-//! samples of waits ────► WaitHistory ─┴► each node's report ─► verdict: the fewest nodes common to all stalls
-//!                                                           ─► Supervisor: who is aside, and whether that has helped
+//! disk samples ─► DiskMonitor ─┐
+//! wait samples ─► WaitHistory ─┴► each node's report ─► verdict: the fewest nodes common to all stalls
+//!                                                    ─► Supervisor: which brokers are aside, and whether it has helped
 //! ```
 //! Keeps I22. Absent: measuring, and what the controller does with a node that steps aside.
 
@@ -29,26 +30,27 @@ pub use waits::{SAMPLE_INTERVAL, WaitHistory, Waits, Window};
 /// What one node has measured.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeHealth {
-    /// Its waits for its own disk, or for the processor.
+    /// How long the node waits for its own disk, or for the CPU.
     pub own: Waits,
-    /// Its waits for other nodes. One that it has not waited for may be left out.
+    /// How long the node waits for each other node. A peer without any waits may be omitted.
     pub peers: BTreeMap<NodeId, PeerWaits>,
-    /// What is wrong with its disk now.
+    /// The current fault of the node's disk.
     pub disk_fault: Option<DiskFault>,
-    /// What it sends to its clients.
+    /// The rate at which the node sends to its clients.
     pub client_bytes_per_second: u64,
 }
 
-/// What one node has waited for another.
+/// How long one node has waited for one peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeerWaits {
-    /// Set once its probes have failed for longer than a broker session.
+    /// Set once the probes to the peer have failed for longer than a broker session.
     pub failure: Option<LinkFailure>,
-    /// Only new connections fail, and the old ones carry all work. A move would need new ones.
+    /// Whether only new connections fail, while the existing ones still carry all traffic. Moving leaderships would
+    /// need new connections.
     pub is_dormant: bool,
-    /// For a probe to succeed.
+    /// The waits for a probe to succeed.
     pub link: Waits,
-    /// As a leader, for the other node to replicate.
+    /// The node's waits, as a leader, for the peer to replicate.
     pub commits: Waits,
 }
 
@@ -58,12 +60,12 @@ impl PeerWaits {
     }
 }
 
-/// Why a broker is aside. Both are `None` for one that serves.
+/// Why a broker has stepped aside. Both fields are `None` for a broker that serves normally.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Aside {
-    /// For holding up the others.
+    /// Set if the broker is aside because it delays other nodes.
     pub cause: Option<AsideCause>,
-    /// For its disk.
+    /// Set if the broker is aside because of its disk.
     pub disk_fault: Option<DiskFault>,
 }
 
@@ -74,20 +76,21 @@ impl Aside {
         self.cause.is_some() || self.disk_fault.is_some()
     }
 
-    /// A broker whose disk fails cannot serve whatever the others do, so it takes no place in the minority.
+    /// Whether the broker counts against the limit that only a minority may be aside. A broker with a failed disk does
+    /// not count, because it cannot serve in any case.
     fn takes_place(self) -> bool {
         self.is_some() && self.disk_fault.is_none_or(DiskFault::is_slowness)
     }
 }
 
-/// A broker, as the metadata has it.
+/// A broker's state in the metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BrokerState {
-    /// Its registration.
+    /// The epoch of the broker's registration.
     pub broker_epoch: Option<BrokerEpoch>,
-    /// Whether it is neither fenced nor shutting down.
+    /// Whether the broker is neither fenced nor shutting down.
     pub is_active: bool,
-    /// Whether it has stepped aside.
+    /// Whether the broker has stepped aside, and why.
     pub aside: Aside,
 }
 
@@ -104,14 +107,15 @@ pub struct ClusterView {
     pub brokers: BTreeMap<NodeId, BrokerState>,
     /// The controller, while this node has contact with one.
     pub controller: Option<NodeId>,
-    /// The recent reports, with this node's own.
+    /// The recent health reports, including this node's own.
     pub reports: BTreeMap<NodeId, NodeHealth>,
     /// `chronik.step.aside.enable`
     pub may_step_aside: bool,
 }
 
 impl ClusterView {
-    /// Without the fenced brokers that no node reaches. They hold up nothing, and take no place in the minority.
+    /// Returns this view without the fenced brokers that no node can reach. They delay no commit, and do not count
+    /// toward the minority that may be aside.
     fn without_dead_brokers(&self) -> Self {
         let mut running = self.clone();
         running.brokers.retain(|node, broker| {
@@ -159,18 +163,18 @@ impl ClusterView {
 /// What the [`Supervisor`] concludes from one sample. Only the controller acts on it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Assessment {
-    /// The brokers that are to be aside.
+    /// The brokers that should be aside.
     pub aside: BTreeMap<NodeId, Aside>,
-    /// The leaders that each of them holds up.
+    /// For each broker that should be aside, the leaders whose commits it delays.
     pub holdups: BTreeMap<NodeId, Holdups>,
-    /// The brokers that stall under their clients' load, and stay where they are.
+    /// The brokers that stall under their clients' load, and keep their leaderships.
     pub overloaded: BTreeSet<NodeId>,
-    /// The brokers that get their leaderships back at once, because the stall has followed those.
+    /// The brokers that get their leaderships back immediately, because the stall has moved along with the leaderships.
     pub restored: BTreeSet<NodeId>,
-    /// What the nodes report, whether or not they are aside for it.
+    /// The disk faults that the nodes report, whether or not they have stepped aside for them.
     pub disk_faults: BTreeMap<NodeId, DiskFault>,
-    /// From one node to another.
+    /// The failed links, keyed by source and destination node.
     pub failed_links: BTreeMap<(NodeId, NodeId), LinkFailure>,
-    /// While a running node is fenced, the ends of the failed links between running nodes.
+    /// The nodes at either end of a failed link between running nodes. Empty unless a running node is fenced.
     pub partly_reachable: BTreeSet<NodeId>,
 }

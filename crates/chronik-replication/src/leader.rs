@@ -6,7 +6,7 @@
 //! the journal has synced ──► on_local_durable ─┐
 //! follower fetches ────────► on_fetch ─────────┼─► high watermark = min over the maximal ISR
 //! newer partition epoch ───► on_registration ──┤
-//! time, brokers change ────► check ────────────┼─► ISR proposal ──► controller ──► on_answer
+//! time, brokers change ────► check ────────────┼─► ISR proposal ──► controller ──► on_response
 //! a follower has more ─────► yield_to ─────────┤
 //! own log is damaged ──────► resign ───────────┘
 //! ```
@@ -41,9 +41,9 @@ pub use succession::LongerLog;
 /// A request's leader epoch differs from the leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EpochRefused {
-    /// Older than ours: the client must refresh its metadata.
+    /// The request's epoch is older, so the client must refresh its metadata.
     Fenced,
-    /// Newer than ours: this node is behind.
+    /// The request's epoch is newer, so this node's metadata is behind.
     Unknown,
 }
 
@@ -58,7 +58,7 @@ pub struct LeaderSettings {
     pub lag_max: Duration,
 }
 
-/// Where the leader's own log ends. Both are exclusive.
+/// The end offsets of the leader's own log. Both are exclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaderLog {
     /// The end of the synced records; in `quorum-memory`, the log end offset.
@@ -81,21 +81,21 @@ pub struct FollowerFetch {
     pub durable_offset: Option<Offset>,
     /// The follower's log start offset.
     pub log_start: Offset,
-    /// How far it has compacted.
+    /// How far the follower has compacted.
     pub cleanup: CleanupReport,
 }
 
 /// A follower's lag, as its leader knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FollowerProgress {
-    /// The offsets that it lacks; `None` until it has fetched in this leader epoch.
+    /// The number of offsets that the follower lacks; `None` until it has fetched in this leader epoch.
     pub records_behind: Option<i64>,
-    /// When it last had the whole log, if it is behind and has had it in this leader epoch.
+    /// When the follower was last caught up. Set only if it is behind now and has been caught up in this leader epoch.
     pub caught_up_at: Option<Instant>,
-    /// How many records it is known to lack, and since when it has been behind; `None` if it lacks none.
+    /// How many records the follower is known to lack, and since when it has been behind; `None` if it lacks none.
     /// Before its first fetch, only the records of this leader epoch count.
     pub lag: Option<(i64, Instant)>,
-    /// Whether it has yet to sync the backlog that it replicated.
+    /// Whether the follower has yet to sync the backlog that it replicated.
     pub is_syncing_backlog: bool,
 }
 
@@ -106,7 +106,7 @@ pub enum FetchRefused {
     NotReplica,
     /// The node has already fetched with a newer broker epoch: NOT_LEADER_OR_FOLLOWER.
     StaleBrokerEpoch,
-    /// Beyond the leader's log end: OFFSET_OUT_OF_RANGE.
+    /// The fetch offset is beyond the leader's log end offset: OFFSET_OUT_OF_RANGE.
     BeyondEnd,
 }
 
@@ -116,7 +116,7 @@ pub enum FetchRefused {
 pub struct LeaderEffects {
     /// The new high watermark, if it has advanced.
     pub high_watermark: Option<Offset>,
-    /// To be sent to the controller as AlterPartition; its outcome goes to [`Leader::on_answer`].
+    /// A proposal to send to the controller as AlterPartition. Pass the outcome to [`Leader::on_response`].
     pub proposal: Option<IsrProposal>,
 }
 
@@ -139,7 +139,7 @@ pub struct Leader {
     backoff_until: Option<Instant>,
     /// Appends and commits are suspended until this time, so that a follower can take over.
     yields_until: Option<Instant>,
-    /// Exclusive. Never decreases.
+    /// The high watermark (exclusive). It never decreases.
     high_watermark: Offset,
     log: LeaderLog,
     /// See [`Self::set_removal_offset`].
@@ -296,7 +296,7 @@ impl Leader {
         }
     }
 
-    /// Everything below `end` is durable here. Returns the high watermark if it moved.
+    /// Records that this node's log is durable below `end`. Returns the high watermark if it has advanced.
     pub fn on_local_durable(&mut self, end: Offset) -> Option<Offset> {
         self.log.durable_end = self.log.durable_end.max(end);
         self.check_invariants();
@@ -358,8 +358,8 @@ impl Leader {
     /// settings never commit records with the old ISR.
     pub fn stage_settings(&mut self, settings: LeaderSettings) {
         self.settings = settings;
-        // A follower may have applied the new durability first. On an idle partition it does not report again, and
-        // would count as lagging for ever (I12).
+        // A follower may have applied the new durability before the leader did. On an idle partition it does not report
+        // again, so it would otherwise count as lagging for ever (I12).
         for follower in &mut self.followers {
             follower.mark_if_caught_up(self.log.log_end, settings.durability);
         }
@@ -392,8 +392,9 @@ impl Leader {
         }
     }
 
-    /// Advances the high watermark to the lowest offset of the maximal ISR and the followers that are about to join. It
-    /// stays while the ISR is below `min.insync.replicas`, which is why the ELR has all committed records.
+    /// Advances the high watermark to the lowest offset among the maximal ISR and the followers that are about to join.
+    /// It does not advance while the ISR is below `min.insync.replicas`, which is why the ELR has all committed
+    /// records.
     fn advance(&mut self) -> Option<Offset> {
         if self.isr.len() < self.settings.min_isr.0 || self.yields_until.is_some() {
             return None;

@@ -4,7 +4,7 @@
 //! metadata: this node leads epoch e ──► Leader      another node leads ──► Follower
 //!
 //!   Follower::next_fetch ─────── fetch ───────► Leader::on_fetch ──► high watermark, ISR proposal
-//!   Follower::on_answer  ◄─ records, positions ──                                │
+//!   Follower::on_response ◄─ records, positions ─                                │
 //!        └─► append, truncate, reset, advance           controller ◄─────────────┘
 //!                                                           └─► Leader::on_registration
 //! ```
@@ -17,11 +17,11 @@
 //! |---|---|---|
 //! | the metadata has a new leader epoch | `new` | `new` |
 //! | a newer partition epoch | `on_registration` | |
-//! | records arrive | `check_append`, append, `on_append` | `check_response`, `on_answer`, append, `on_changed` |
+//! | records arrive | `check_append`, append, `on_append` | `check_response`, `on_response`, append, `on_changed` |
 //! | the journal has synced | `on_local_durable` | `next_fetch` |
 //! | a follower fetches | `check_epoch`, compare epochs, `on_fetch`, read | |
-//! | the controller answers a proposal | `on_answer` | |
-//! | time passes | `check` at `next_check` | `next_fetch` after a pause |
+//! | the controller responds to a proposal | `on_response` | |
+//! | time passes | `check` at `next_check` | `next_fetch` after a backoff |
 //! | the cleaner's interval ends | `review_removal` | |
 //! | a broker is registered, fenced, unfenced | `check` | |
 //!

@@ -5,9 +5,9 @@ use chronik_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
 /// A partition's state as committed in the metadata log. It never includes a proposed change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Registration {
-    /// Raised whenever the leader is set.
+    /// The leader epoch, which increases whenever the leader is set.
     pub leader_epoch: LeaderEpoch,
-    /// Raised at every change.
+    /// The partition epoch, which increases with every change.
     pub partition_epoch: PartitionEpoch,
     /// The assigned replicas.
     pub replicas: Vec<NodeId>,

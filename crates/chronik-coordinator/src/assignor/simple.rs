@@ -33,7 +33,7 @@ fn divide(input: &Input<'_>, all: &[Partition], members: &[usize], assigned: &mu
     let mut free = BTreeMap::new();
     free.extend(all.iter().map(|partition| (*partition, sharing)));
     let slots = all.len() * sharing;
-    // The larger quotas go to the members that have most, so that few partitions move.
+    // The larger quotas go to the members that had the most partitions, so that few partitions move.
     let mut members = members.to_vec();
     members.sort_by_key(|index| std::cmp::Reverse(input.members[*index].previous.len()));
     let mut below_quota = VecDeque::new();

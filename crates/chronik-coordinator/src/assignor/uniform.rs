@@ -4,8 +4,9 @@
 //! 2. Each other partition goes to the least loaded subscriber, topics with few subscribers first.
 //! 3. The most loaded member gives partitions to subscribers that have at least two fewer.
 //!
-//! With equal subscriptions the counts then differ by at most one, and no assignment that is as even
-//! moves fewer partitions. A pass costs the partitions times the distinct subscriptions of their topic.
+//! With equal subscriptions, the partition counts then differ by at most one, and no equally balanced assignment moves
+//! fewer partitions. The cost of a pass is the number of partitions times the number of distinct subscriptions of their
+//! topic.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,8 @@ use chronik_types::CollectBTree;
 
 use super::{Input, Partitions};
 
-/// Passes of step 3. Equal subscriptions need one; with unequal ones a move can allow another.
+/// The maximum number of passes of step 3. Equal subscriptions need one pass. With unequal subscriptions, one move can
+/// enable another.
 const PASSES_MAX: usize = 16;
 
 /// A partition count and the index of the member that has it.

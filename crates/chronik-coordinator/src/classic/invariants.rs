@@ -1,10 +1,10 @@
-//! What is true of a group between any two calls.
+//! The invariants of a classic group, which hold between any two calls.
 
 use super::{ClassicGroup, ClassicState};
 use crate::group::shared::Shared;
 
 impl ClassicGroup {
-    /// Panics if an invariant of the group does not hold. Gives what its members hold, in bytes.
+    /// Panics if an invariant of the group does not hold. Returns the memory charged for its members, in bytes.
     pub(crate) fn check_invariants(&self, shared: &Shared) -> usize {
         let id = &self.id;
         let joining = self.members.values().filter(|m| m.join.is_some()).count();

@@ -1,8 +1,8 @@
 //! JoinGroup: admits members, assigns their ids, and starts rebalances.
 //!
 //! A dynamic member without an id first gets MEMBER_ID_REQUIRED, if its client supports that (KIP-394). A static member
-//! (KIP-345) is identified by its instance id, and a restarted one replaces the old member under a new member id. In a
-//! stable group that needs no rebalance, unless the selected protocol changes.
+//! (KIP-345) is identified by its instance id. When it restarts, it replaces the old member under a new member id. In a
+//! stable group, this replacement needs no rebalance unless the selected protocol changes.
 
 use std::time::Duration;
 
@@ -39,7 +39,8 @@ pub(crate) struct Replacement {
 }
 
 impl ClassicGroup {
-    /// Handles JoinGroup. Returns a replacement if its record, now in the decision, must be stored first.
+    /// Handles JoinGroup. Returns the replacement of a static member if its record was added to the decision and must
+    /// be appended before the response.
     pub(crate) fn join(
         &mut self,
         shared: &mut Shared,
@@ -112,7 +113,7 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Whether all members support one of these protocols.
+    /// Whether all members support at least one of the request's protocols.
     fn supports(&self, join: &JoinGroup) -> bool {
         if join.protocols.len() > PROTOCOLS_MAX {
             return false;
@@ -169,7 +170,7 @@ impl ClassicGroup {
         reply
     }
 
-    /// A member that has an id joins.
+    /// Handles the JoinGroup of a member that already has an id.
     fn join_as(
         &mut self,
         shared: &mut Shared,
@@ -180,7 +181,7 @@ impl ClassicGroup {
     ) -> Result<(), ErrorCode> {
         if self.pending.contains_key(id) {
             if join.instance.is_some() {
-                // Ids are given out to dynamic members only.
+                // Pending ids are issued only to dynamic members.
                 return Err(ErrorCode::UnknownServerError);
             }
             self.add(shared, now, id.detached(), &join, ticket);
@@ -320,7 +321,7 @@ impl ClassicGroup {
         value
     }
 
-    /// `new` takes the place of `old`, whose requests are fenced.
+    /// Replaces the member `old` with `new`, and fences the parked requests of `old`.
     fn replace(&mut self, shared: &mut Shared, now: Now, old: &Str, new: &Str, join: &JoinGroup) {
         let was_leader = self.leader.as_ref() == Some(old);
         let was_unsynced = self.unsynced.contains(old);
@@ -373,17 +374,17 @@ impl ClassicGroup {
         let mut reply = self.join_response(new, skip);
         reply.skip_assignment = skip;
         if is_leader && !skip {
-            // Before v9 a leader cannot skip the assignment, which a stable group would not distribute. It gets the old
-            // leader's id, and so acts as a follower.
+            // Before v9 a leader cannot be made to skip the assignment, and a stable group would not distribute a new
+            // one. So the response names the old leader's id, which makes the member act as a follower.
             reply.leader = leader_before.unwrap_or_default();
         }
         shared.answer(*ticket, Reply::JoinGroup(reply), After::Commit);
     }
 
-    /// The JoinGroup response. Only the leader's lists the members.
+    /// Builds the JoinGroup response. Only the response to the leader lists the members.
     pub(super) fn join_response(&self, id: &Str, with_members: bool) -> JoinGroupResponse {
         let protocol = self.protocol.clone().unwrap_or_default();
-        // Listing them for every member would make a rebalance quadratic.
+        // Listing the members in every response would make a rebalance quadratic.
         let members = with_members.then(|| self.members.values());
         JoinGroupResponse {
             generation_id: self.generation,

@@ -12,7 +12,7 @@ use crate::group::request::{LeaveGroup, Leaver};
 use crate::group::shared::Shared;
 
 impl ClassicGroup {
-    /// Each member gets its own result, and the group rebalances once.
+    /// Handles LeaveGroup. Each member gets its own result, and the group rebalances once.
     pub(crate) fn leave(
         &mut self,
         shared: &mut Shared,

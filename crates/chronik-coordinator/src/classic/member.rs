@@ -15,8 +15,7 @@ use crate::group::request::{Client, JoinGroup, Protocol, as_millis, millis, trun
 const OVERHEAD: usize = 256;
 /// The bytes of a member's entries in the group's maps and timers.
 pub(crate) const MEMBER_EXTRA: usize = 768;
-/// The most of a client id that becomes part of a member id, in bytes: ids are stored as strings
-/// of at most 32,767.
+/// The maximum length of the client id prefix in a member id. Member ids are stored as strings of at most 32,767 bytes.
 const CLIENT_ID_IN_MEMBER_ID_MAX: usize = 1024;
 
 /// A parked request. It has no ticket if its client has disconnected; the member still counts as waiting.
@@ -34,20 +33,20 @@ pub(crate) struct Member {
     pub(crate) rebalance_timeout: Duration,
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Bytes,
-    /// Parked until the join phase ends.
+    /// The member's JoinGroup, parked until the join phase ends.
     pub(crate) join: Option<Parked>,
-    /// Parked until the leader's assignment is stored.
+    /// The member's SyncGroup, parked until the leader's assignment is stored.
     pub(crate) sync: Option<Parked>,
-    /// Whether it waits in its first JoinGroup: without an id it could send no heartbeat.
+    /// Whether the member is waiting in its first JoinGroup. Until it has an id, it cannot send heartbeats.
     pub(crate) is_new: bool,
-    /// When its session expires.
+    /// When the member's session expires.
     pub(crate) session_ends: Instant,
     /// The bytes charged to the memory budget.
     pub(crate) charged: usize,
 }
 
 impl Member {
-    /// Copies from the request, so that its frame can be freed.
+    /// Creates a member from its JoinGroup. The data is copied, so that the request's frame can be freed.
     pub(crate) fn from_join(id: Str, join: &JoinGroup) -> Self {
         Self {
             id,
@@ -107,18 +106,18 @@ impl Member {
         }
     }
 
-    /// Its metadata for a protocol; empty if it does not support it.
+    /// The member's metadata for a protocol; empty if the member does not support the protocol.
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
         let found = self.protocols.iter().find(|p| p.name == *protocol);
         found.map_or_else(Bytes::new, |p| p.metadata.clone())
     }
 
-    /// Whether it has a pending JoinGroup or SyncGroup.
+    /// Whether the member has a pending JoinGroup or SyncGroup.
     pub(crate) fn is_parked(&self) -> bool {
         self.join.is_some() || self.sync.is_some()
     }
 
-    /// Its size in bytes.
+    /// The member's size in bytes.
     pub(crate) fn weight(&self) -> usize {
         let instance = self.instance.as_ref().map_or(0, Str::len);
         OVERHEAD
@@ -131,7 +130,8 @@ impl Member {
     }
 }
 
-/// The session and the rebalance timeout of a stored member; old records have only the first.
+/// The session timeout and the rebalance timeout of a stored member. Old records have only the session timeout, which
+/// then serves as both.
 pub(crate) fn timeouts(record: &MemberMetadata) -> (Duration, Duration) {
     let session = millis(record.session_timeout);
     let rebalance = match record.rebalance_timeout {
@@ -174,14 +174,14 @@ pub(crate) fn detached(protocols: &[Protocol]) -> Vec<Protocol> {
     .collect()
 }
 
-/// `INSTANCE-UUID` of a static member, `CLIENT-UUID` of a dynamic one.
+/// Returns a new member id: `INSTANCE-UUID` for a static member, `CLIENT-UUID` for a dynamic member.
 pub(crate) fn new_id(join: &JoinGroup) -> Str {
     let prefix = join.instance.as_ref().unwrap_or(&join.client.id).as_str();
     let prefix = truncated(prefix, CLIENT_ID_IN_MEMBER_ID_MAX);
     format!("{prefix}-{}", hyphenated(join.new_member)).into()
 }
 
-/// As Java writes a UUID.
+/// Formats a UUID as Java does.
 fn hyphenated(uuid: Uuid) -> String {
     let hex: String = uuid
         .as_bytes()

@@ -18,7 +18,7 @@ use crate::group::shared::Shared;
 const STATIC_JOIN_WAIT_MIN: Duration = Duration::from_secs(1);
 
 impl ClassicGroup {
-    /// Whether the group is in `group.initial.rebalance.delay.ms`.
+    /// Whether the group is waiting out `group.initial.rebalance.delay.ms`.
     pub(super) fn is_initial(&self) -> bool {
         self.join_phase.is_some_and(|phase| phase.initial.is_some())
     }
@@ -130,7 +130,7 @@ impl ClassicGroup {
             self.wait_for_joins(shared, now, wait, None);
             return;
         }
-        // Wraps to zero, because a negative generation means none.
+        // The generation wraps to zero, because a negative value means no generation.
         self.generation = self.generation.checked_add(1).unwrap_or(0);
         if self.members.is_empty() {
             self.become_empty(shared, now);
@@ -192,7 +192,8 @@ impl ClassicGroup {
         found
     }
 
-    /// The protocol that all members support and most prefer. `instead` overrides one member's list.
+    /// Selects the protocol that all members support and that most members prefer. `instead` overrides one member's
+    /// protocol list.
     pub(super) fn select_protocol(&self, instead: Option<(&Str, &[Protocol])>) -> Option<Str> {
         let of = |id: &Str| match instead {
             Some((other, protocols)) if other == id => Some(protocols),

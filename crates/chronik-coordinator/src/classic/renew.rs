@@ -12,7 +12,7 @@ use crate::classic::member::timeouts;
 use crate::group::request::Protocol;
 
 impl ClassicGroup {
-    /// The caller updates the member's memory charge afterwards.
+    /// Updates an existing member from its record. The caller updates the member's memory charge afterwards.
     pub(super) fn renew(&mut self, record: &MemberMetadata) {
         self.renew_protocols(record);
         self.renew_instance(record);
@@ -31,7 +31,8 @@ impl ClassicGroup {
         }
     }
 
-    /// If the record has another subscription than the member, it is newer, and replaces all of the member's protocols.
+    /// If the record's subscription differs from the member's, the record is newer, and replaces all of the member's
+    /// protocols.
     fn renew_protocols(&mut self, record: &MemberMetadata) {
         let Some(chosen) = &self.protocol else { return };
         let Some(member) = self.members.get_mut(&record.member_id) else {

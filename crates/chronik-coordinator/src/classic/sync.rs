@@ -16,7 +16,8 @@ use crate::group::request::{Heartbeat, SyncGroup};
 use crate::group::shared::Shared;
 
 impl ClassicGroup {
-    /// Handles SyncGroup. Returns true for the leader, whose assignment, now in the decision, must be stored first.
+    /// Handles SyncGroup. Returns true for the leader, whose assignment was added to the decision and must be appended
+    /// before the response.
     pub(crate) fn sync(
         &mut self,
         shared: &mut Shared,
@@ -184,7 +185,7 @@ impl ClassicGroup {
                 self.renew_session(shared, now, &heartbeat.member);
                 ErrorCode::RebalanceInProgress
             }
-            // Between its JoinGroup and the end of its SyncGroup a member is in the generation.
+            // A member belongs to the generation from its JoinGroup response on, even before its SyncGroup completes.
             (Ok(()), ClassicState::CompletingRebalance | ClassicState::Stable) => {
                 self.renew_session(shared, now, &heartbeat.member);
                 ErrorCode::None

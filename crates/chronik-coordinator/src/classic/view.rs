@@ -1,4 +1,4 @@
-//! What others may know of a group, and whether they may commit to it or delete it.
+//! Describes a classic group, and checks whether offsets may be committed to it or deleted from it.
 
 use chronik_protocol::generated::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use chronik_types::ErrorCode;
@@ -12,7 +12,7 @@ use crate::group::shared::Shared;
 use crate::group::view::{GroupState, GroupView, MemberView};
 
 impl ClassicGroup {
-    /// Metadata and assignments are shown of a stable group only.
+    /// Describes the group. Member metadata and assignments are included only while the group is stable.
     pub(crate) fn describe(&self) -> DescribedGroup {
         let protocol = self.protocol.clone().unwrap_or_default();
         let is_stable = self.state == ClassicState::Stable;
@@ -72,8 +72,8 @@ impl ClassicGroup {
         self.members.values()
     }
 
-    /// Whether the commit is of a member of the generation, or of somebody outside where there
-    /// are no members. A commit keeps the member's session.
+    /// Accepts a commit from a member of the current generation, or from a non-member while the group is empty. A
+    /// member's commit renews its session.
     pub(crate) fn check_commit(
         &mut self,
         shared: &mut Shared,
@@ -93,7 +93,7 @@ impl ClassicGroup {
         }
     }
 
-    /// KIP-447: a producer that names a consumer commits only for a member of the current generation.
+    /// KIP-447: if a producer names a consumer in its commit, that consumer must be a member of the current generation.
     /// Unlike OffsetCommit, this is allowed in every state and does not extend the member's session.
     pub(crate) fn check_transactional_commit(
         &self,
@@ -115,7 +115,7 @@ impl ClassicGroup {
         self.check_generation(commit.generation.unwrap_or(-1))
     }
 
-    /// Whether single offsets may be deleted: of consumers also while they run.
+    /// Checks whether OffsetDelete is allowed. The group must be empty, unless its members are consumers.
     pub(crate) fn check_offset_delete(&self) -> Result<(), ErrorCode> {
         match self.state {
             ClassicState::Empty => Ok(()),

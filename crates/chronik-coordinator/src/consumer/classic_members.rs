@@ -1,8 +1,8 @@
 //! JoinGroup, SyncGroup, Heartbeat and LeaveGroup in a consumer group, during a migration.
 //!
-//! The generation of a classic member is its member epoch. JoinGroup reconciles and returns at once
-//! without a leader, SyncGroup returns the coordinator's assignment, and Heartbeat returns
-//! REBALANCE_IN_PROGRESS when another JoinGroup would make progress.
+//! The generation of a classic member is its member epoch. JoinGroup reconciles the member and returns immediately,
+//! without a leader. SyncGroup returns the coordinator's assignment. Heartbeat returns REBALANCE_IN_PROGRESS when
+//! another JoinGroup would make progress.
 
 use std::collections::BTreeSet;
 
@@ -92,7 +92,8 @@ impl ConsumerGroup {
         self.restart_session(shared, now, &id);
         let have_topics_changed = self.have_topics_changed(&*shared.cluster);
         let current = self.state.current(&id);
-        // A member that rejoins before the next assignment would revoke its partitions for nothing.
+        // Trigger a rejoin only once the next assignment can be computed. Rejoining earlier would make the member
+        // revoke its partitions for nothing.
         let interval = shared
             .cluster
             .timing(GroupProtocol::Consumer, &self.id)
@@ -109,7 +110,8 @@ impl ConsumerGroup {
         ErrorCode::None
     }
 
-    /// The group has no leader that would notice new partitions.
+    /// Whether the subscribed topics have changed. The coordinator must check this, because the group has no leader
+    /// that would notice new partitions.
     fn have_topics_changed(&mut self, cluster: &dyn ClusterMetadata) -> bool {
         let stored = self.state.inputs();
         let version = Some(cluster.version());
@@ -119,7 +121,7 @@ impl ConsumerGroup {
         self.soft.topics_checked != version
     }
 
-    /// Admin clients remove members of either protocol with LeaveGroup.
+    /// Handles LeaveGroup, which admin clients also use to remove members of either protocol.
     pub(crate) fn classic_leave(
         &mut self,
         shared: &mut Shared,
@@ -183,7 +185,7 @@ impl Draft<'_> {
             self.write(Change::Current(id.clone(), Some(next)));
         }
         self.outcome.member = Some(id.clone());
-        // The timer runs until its SyncGroup.
+        // The rebalance timer runs until the member's SyncGroup.
         self.outcome.rebalance_timer = RebalanceTimer::Restart;
         Ok(JoinGroupResponse {
             generation_id: self.state.current(&id).epoch,
@@ -194,8 +196,8 @@ impl Draft<'_> {
         })
     }
 
-    /// The preferred protocol and the subscription of a consumer that may join. It needs a protocol
-    /// in common with the other classic members, so that the group can become classic again.
+    /// Returns the preferred protocol and the subscription of a classic consumer, or `None` if it may not join. It
+    /// needs a protocol in common with the other classic members, so that the group can become classic again.
     fn check_protocols(
         &self,
         id: &Str,

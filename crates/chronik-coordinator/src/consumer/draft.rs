@@ -10,13 +10,13 @@ use super::state::{Change, Matches};
 use crate::group::refusal::Refusal;
 use crate::membership::draft;
 
-/// The most regular expressions in one group.
+/// The maximum number of regular expressions in one group.
 const PATTERNS_MAX: usize = 1_000;
 
 pub(super) type Draft<'a> = draft::Draft<'a, Consumers>;
 
 impl Draft<'_> {
-    /// Admits a joining member, which takes the place of its instance's previous member if there is one.
+    /// Admits a joining member. A static member replaces the previous member with the same instance id.
     pub(super) fn admit(
         &mut self,
         id: &Str,
@@ -59,7 +59,7 @@ impl Draft<'_> {
         self.write(Change::Current(new.clone(), Some(current)));
     }
 
-    /// Stores what a member has declared, if that has changed.
+    /// Stores a member's subscription and settings, if they have changed.
     pub(super) fn update_member(&mut self, id: &Str, member: Member) {
         let before = self.state.members.get(id);
         if before == Some(&member) {

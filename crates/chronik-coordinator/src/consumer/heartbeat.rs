@@ -21,14 +21,15 @@ use crate::group::shared::Shared;
 use crate::membership::RebalanceTimer;
 use crate::membership::current::STATIC_LEAVE_EPOCH;
 
-/// The least time between two matches of a regular expression, when topics or ACLs have changed.
+/// The minimum interval at which a regular expression is matched again after topics or ACLs have changed.
 const MATCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// The most time between two matches of a regular expression. It is matched again even without a change, because the
-/// next member to match it may have other ACLs.
+/// The maximum interval at which a regular expression is matched again. It is matched even without a change, because
+/// the next member that triggers the match may have different ACLs.
 const MATCH_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 impl ConsumerGroup {
-    /// Decides a heartbeat. If it is the first of this group, `replaced` is the classic group of the same id.
+    /// Decides a heartbeat. For the group's first heartbeat, `replaced` is the classic group with the same id, if there
+    /// is one.
     pub(crate) fn heartbeat(
         &mut self,
         shared: &mut Shared,
@@ -51,7 +52,7 @@ impl ConsumerGroup {
                 });
                 let response = response.unwrap_or_else(Response::from);
                 if response.error_code == ErrorCode::CoordinatorNotAvailable.code() {
-                    // A member that waits for memory keeps its session.
+                    // A member that is refused for lack of memory keeps its session.
                     outcome.member = Some(beat.member.clone());
                 }
                 (Reply::ConsumerHeartbeat(response), outcome)
@@ -92,7 +93,7 @@ impl ConsumerGroup {
             now.instant >= at + interval
         });
         is_due.then(|| {
-            // Other members of the same expression need not match it too.
+            // Record the attempt now, so that other members with the same expression do not match it too.
             let version = last.map_or(0, |(_, version)| version);
             self.soft
                 .matched
@@ -126,8 +127,8 @@ impl Draft<'_> {
         }
         self.advance_epoch();
         self.update_target();
-        // A request of the previous epoch may be a late duplicate, whose owned partitions are outdated.
-        // It only gets the last response again, so a member is never more than one epoch behind.
+        // A request with the previous epoch may be a late duplicate, whose owned partitions are outdated. It only gets
+        // the last response again, so that a member is never more than one epoch behind.
         let mut has_changed = false;
         let next = match self.protocol == GroupProtocol::Share {
             _ if missed_response => None,

@@ -1,4 +1,4 @@
-//! A member of a consumer group: what it has declared, and which partitions it has.
+//! A member of a consumer group: its subscription and settings, and its partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,31 +11,31 @@ use crate::classic::member::protocols_weight;
 use crate::group::request::{Client, Protocol};
 use crate::membership::current::{self, Grant};
 
-/// What a member has declared.
+/// A member's subscription and settings.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Member {
     pub(crate) instance: Option<Str>,
     pub(crate) rack: Option<Str>,
     pub(crate) client: Client,
-    /// Sorted and without duplicates. Members with equal lists share one.
+    /// The subscribed topics, sorted and without duplicates. Members with equal lists share one allocation.
     pub(crate) topics: Arc<[Str]>,
-    /// Its regular expression, which is not empty.
+    /// The subscribed regular expression, which is never empty.
     pub(crate) pattern: Option<Str>,
     pub(crate) rebalance_timeout: Duration,
     pub(crate) assignor: Option<Str>,
-    /// Present if it uses JoinGroup, SyncGroup and Heartbeat.
+    /// Present if the member uses the classic protocol: JoinGroup, SyncGroup and Heartbeat.
     pub(crate) classic: Option<ClassicMember>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ClassicMember {
     pub(crate) session_timeout: Duration,
-    /// In the order of its preference.
+    /// The member's protocols, in order of preference.
     pub(crate) protocols: Vec<Protocol>,
 }
 
 impl Member {
-    /// The bytes that it holds with its timers, without its list of topics.
+    /// The memory used by the member and its timers, in bytes, excluding its list of topics.
     pub(crate) fn weight(&self) -> usize {
         let texts = [&self.instance, &self.rack, &self.pattern, &self.assignor];
         let texts: usize = texts.into_iter().flatten().map(Str::len).sum();
@@ -63,7 +63,7 @@ impl Grant for i32 {
 }
 
 impl Current {
-    /// The member epoch in which it got a partition that it holds.
+    /// The member epoch in which a partition was assigned, or `None` if the member does not hold it.
     pub(crate) fn held_since(&self, partition: &Partition) -> Option<i32> {
         let epoch = self.assigned.get(partition);
         epoch.or_else(|| self.revoking.get(partition)).copied()

@@ -1,8 +1,8 @@
 //! Online migration between the classic and the consumer protocol. Each conversion is one batch.
 //!
-//! The first ConsumerGroupHeartbeat upgrades a classic group. A consumer group that has only classic
-//! members is downgraded once they all have the same epoch, which becomes the generation. Members
-//! keep their partitions through both (I10).
+//! The first ConsumerGroupHeartbeat upgrades a classic group. A consumer group that has only classic members is
+//! downgraded once they all have the same epoch, which becomes the generation. Members keep their partitions through
+//! both conversions (I10).
 
 use chronik_protocol::generated::group_metadata_value::MemberMetadata;
 use chronik_protocol::generated::{GroupMetadataKey, GroupMetadataValue};
@@ -25,7 +25,7 @@ use crate::group::shared::Shared;
 use crate::membership::state::{GroupEpoch, TargetEpoch};
 
 impl Draft<'_> {
-    /// Replaces a classic group with this one, which is new.
+    /// Converts a classic group into this newly created consumer group.
     pub(super) fn upgrade(&mut self, group: &ClassicGroup) -> Result<(), Refusal> {
         if group.stored {
             self.shared.record(group.tombstone());
@@ -82,7 +82,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// The member, and the partitions that it owned when it last joined.
+    /// Converts a classic member, and returns it with the partitions that it owned when it last joined.
     fn import_member(
         &self,
         group: &ClassicGroup,
@@ -114,7 +114,8 @@ impl Draft<'_> {
     ) -> Result<ByTopic, &'static str> {
         let assignment = decode_assignment(&member.assignment, Limits::default());
         let assignment = assignment.map_err(|_| MALFORMED)?;
-        // librdkafka copies this assignor's user data from the subscription, and does not read it again.
+        // For this assignor, librdkafka only copies the user data from the subscription and never reads it back, so it
+        // can be dropped.
         let is_echo = group.protocol.as_deref() == Some("cooperative-sticky");
         if !is_echo && assignment.user_data.is_some_and(|data| !data.is_empty()) {
             return Err("an unsupported custom assignor is in use: an assignment has user data");
@@ -144,7 +145,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The generation of the classic group, if the group can become one now.
+    /// The generation that the downgraded classic group would have, or `None` if the group cannot be downgraded now.
     fn downgrade_generation(&self, shared: &Shared) -> Option<i32> {
         if !shared.settings.may_downgrade
             || !self.state.has_only_classic_members()
@@ -152,13 +153,14 @@ impl ConsumerGroup {
         {
             return None;
         }
-        // A member with another generation could not commit before it revokes its partitions.
+        // All members need the same epoch, because a member with a different generation could not commit before it
+        // revokes its partitions.
         let mut epochs = (self.state.members.keys()).map(|id| self.state.current(id).epoch);
         let first = epochs.next()?;
         (first >= 0 && epochs.all(|epoch| epoch == first)).then_some(first)
     }
 
-    /// Gathers the records that make this a classic group.
+    /// Adds the records that convert this group to a classic group.
     pub(super) fn downgrade(&self, shared: &mut Shared, now: Now) -> Option<Outcome> {
         let generation = self.downgrade_generation(shared)?;
         let first = self.state.members.values().next()?.classic.as_ref()?;
@@ -169,7 +171,7 @@ impl ConsumerGroup {
             protocol_type: CONSUMER.into(),
             generation,
             protocol: Some(protocol.clone()),
-            // A group without a leader rebalances, also if another coordinator loads it first.
+            // Storing no leader forces a rebalance, even if another coordinator loads the group first.
             leader: None,
             current_state_timestamp: now.wall.as_millis(),
             members: members.collect::<Option<_>>()?,

@@ -24,7 +24,8 @@ use crate::cluster::ClusterMetadata;
 pub(super) type Owned = [(TopicId, Vec<i32>)];
 
 impl State {
-    /// The member's next assignment, if it changes. Without `owned`, it still owns what it had.
+    /// Returns the member's next assignment, if it changes. If `owned` is `None`, the member is assumed to still own
+    /// what it had.
     pub(super) fn reconcile(
         &self,
         cluster: &dyn ClusterMetadata,

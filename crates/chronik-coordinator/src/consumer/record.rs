@@ -3,7 +3,7 @@
 //! | type | key | value |
 //! |---|---|---|
 //! | 3 | group | the group epoch, and the hash of the subscribed topics |
-//! | 5 | group, member | what the member has declared |
+//! | 5 | group, member | the member's subscription and settings |
 //! | 6 | group | the epoch and time of the target assignment |
 //! | 7 | group, member | the member's target assignment |
 //! | 8 | group, member | the member's epoch and current assignment |
@@ -44,7 +44,7 @@ const STABLE: i8 = 0;
 const UNREVOKED_PARTITIONS: i8 = 1;
 const UNRELEASED_PARTITIONS: i8 = 2;
 
-/// Decodes a record whose type has been read from `key`. `None` if it is not of a consumer group.
+/// Decodes a record whose type has been read from `key`. Returns `None` if it is not a consumer group record.
 pub(crate) fn read(
     record_type: i16,
     key: &mut Decoder,
@@ -171,7 +171,7 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
 
 fn read_member(value: MemberValue) -> Member {
     let text = |text: Option<Str>| text.and_then(not_empty).map(|text| text.detached());
-    // Without the tagged field, the decoder gives metadata that has no protocols.
+    // If the tagged field is absent, the decoder returns metadata without protocols.
     let classic = value.classic_member_metadata;
     let classic = classic.filter(|classic| !classic.supported_protocols.is_empty());
     Member {

@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat and ShareGroupHeartbeat without the sentinels of the wire, and the checks that need no group.
+//! ConsumerGroupHeartbeat and ShareGroupHeartbeat without the wire format's sentinel values, and the validation that
+//! needs no group state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,18 +22,18 @@ pub struct ConsumerHeartbeat {
     pub(crate) protocol: GroupProtocol,
     pub(crate) group: Str,
     pub(super) member: Str,
-    /// 0 joins, -1 leaves, and -2 leaves until the instance comes back.
+    /// The member epoch. 0 joins, -1 leaves, and -2 means that a static member leaves temporarily.
     pub(super) epoch: i32,
     pub(super) instance: Option<Str>,
     pub(super) rack: Option<Str>,
     pub(super) client: Client,
     pub(super) rebalance_timeout: Option<Duration>,
     pub(super) topics: Option<Arc<[Str]>>,
-    /// An empty one ends the subscription by regular expression.
+    /// The subscribed regular expression. An empty string ends that subscription.
     pub(super) pattern: Option<Str>,
     pub(crate) assignor: Option<Str>,
     pub(super) owned: Option<Vec<(TopicId, Vec<i32>)>>,
-    /// The shell's response to [`crate::Reply::MatchPattern`].
+    /// The result that the server supplies after a [`crate::Reply::MatchPattern`].
     pub matched: Option<PatternMatch>,
 }
 
@@ -124,7 +125,8 @@ impl ConsumerHeartbeat {
         self.epoch == 0
     }
 
-    /// Whether it has every field, as after an error: the member may have missed a response.
+    /// Whether the request has every field. Clients send such a request after an error, when they may have missed a
+    /// response.
     pub(super) fn is_full(&self) -> bool {
         let has_subscription = self.topics.is_some() || self.pattern.is_some();
         self.rebalance_timeout.is_some() && has_subscription && self.owned.is_some()

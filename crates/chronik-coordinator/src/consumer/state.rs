@@ -22,7 +22,7 @@ pub(crate) struct Index {
     lists: Counts<Arc<[Str]>>,
     /// How many members subscribe to each regular expression.
     pattern_users: Counts<Str>,
-    /// How many of `lists` and of the regular expressions include each topic.
+    /// For each topic, how many of the topic lists and regular expressions include it.
     topics: Counts<Str>,
     topic_bytes: usize,
     classic_members: usize,
@@ -31,7 +31,7 @@ pub(crate) struct Index {
 /// The topics that a regular expression matched.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Matches {
-    /// Sorted and without duplicates.
+    /// The topic names, sorted and without duplicates.
     pub(super) topics: Arc<[Str]>,
     pub(super) metadata_version: i64,
     pub(super) at: Timestamp,
@@ -79,7 +79,7 @@ impl State {
         self.index.classic_members > 0 && self.index.classic_members == self.members.len()
     }
 
-    /// Whether a member other than the one with `own` has the partition or is revoking it.
+    /// Whether another member has the partition or is revoking it. `own` is the assignment of the member that wants it.
     pub(super) fn is_held_by_other(&self, own: &Current, partition: &Partition) -> bool {
         let holders = self.index.holders.0.get(partition).copied().unwrap_or(0);
         holders > usize::from(own.held_since(partition).is_some())
@@ -165,7 +165,7 @@ impl<K: Ord + Clone> Counts<K> {
         *count == 1
     }
 
-    /// Returns whether that was the last occurrence.
+    /// Removes one occurrence of the key, and returns whether it was the last.
     fn remove(&mut self, key: &K) -> bool {
         let count = self.0.get_mut(key).expect("only added keys are removed");
         *count -= 1;

@@ -41,16 +41,16 @@ impl Draft<'_> {
 }
 
 impl State {
-    /// Whether the least time between two assignments has passed.
+    /// Whether the minimum interval between two assignments has passed.
     pub(super) fn may_assign(&self, now: Timestamp, interval: Duration) -> bool {
-        // The wall clock of another coordinator may have been ahead.
+        // Use the absolute difference, because the wall clock of another coordinator may have been ahead.
         let has_passed = |target: TargetEpoch| {
             u128::from(now.as_millis().abs_diff(target.at.as_millis())) >= interval.as_millis()
         };
         self.members.len() == 1 || self.target_epoch.is_none_or(has_passed)
     }
 
-    /// The assignor that most members name; of equals, the first in `configured`.
+    /// The assignor that most members request. A tie goes to the first in `configured`.
     pub(super) fn assignor(&self, configured: &[Assignor]) -> Assignor {
         let votes = |assignor: &Assignor| {
             let named = self.members.values().filter_map(|it| it.assignor.as_ref());
@@ -60,8 +60,8 @@ impl State {
         winner.unwrap_or(Assignor::Uniform)
     }
 
-    /// FNV-1a over the ids and partition counts of the subscribed topics. It is stored, and a
-    /// coordinator that computes it differently causes one rebalance.
+    /// FNV-1a over the ids and partition counts of the subscribed topics. The hash is stored, so a coordinator that
+    /// computes it differently causes one rebalance.
     pub(super) fn topics_hash(&self, cluster: &dyn ClusterMetadata) -> i64 {
         let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
         for (id, partitions) in self.subscribed_topics().filter_map(|it| cluster.topic(it)) {

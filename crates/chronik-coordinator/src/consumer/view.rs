@@ -49,7 +49,7 @@ impl ConsumerGroup {
     }
 }
 
-/// Leaves out deleted topics.
+/// Converts partitions to the response's format, leaving out deleted topics.
 fn assignment(cluster: &dyn ClusterMetadata, partitions: &Partitions) -> Assignment {
     let topics = by_topic(partitions).into_iter();
     let topics = topics.filter_map(|(topic, partitions)| {

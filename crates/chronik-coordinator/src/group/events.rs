@@ -14,7 +14,7 @@ const EVENTS_MAX: usize = 64;
 /// The longest text of an event, in bytes.
 const EVENT_MAX: usize = 512;
 
-/// Something that happened to a group, in words.
+/// A human-readable event in a group's history.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupEvent {
     /// When it happened.
@@ -25,23 +25,23 @@ pub struct GroupEvent {
     pub what: String,
 }
 
-/// What the node's log should say.
+/// A group event for the node to log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Notice {
     /// A rebalance has started.
     Rebalance {
-        /// Its group.
+        /// The group id.
         group: Str,
         /// The generation or group epoch.
         generation: i32,
-        /// Why.
+        /// The reason for the rebalance.
         reason: String,
     },
-    /// Offsets have outlived `offsets.retention.minutes`.
+    /// Offsets have expired after `offsets.retention.minutes`.
     OffsetsExpired {
-        /// Their group.
+        /// The group id.
         group: Str,
-        /// How many.
+        /// The number of expired offsets.
         count: usize,
     },
 }
@@ -93,8 +93,8 @@ impl Events {
         self.0.push_back(event);
     }
 
-    /// The oldest event, except that the latest starts of rebalances outlast other events, of
-    /// which a large group has one per member.
+    /// The index of the event to evict, normally the oldest. The latest rebalance starts are kept longer, because a
+    /// large group has one other event per member, which would push them out.
     fn first_to_evict(&self) -> usize {
         const STARTS_KEPT: usize = 10;
         let is_start = |event: &GroupEvent| event.what.starts_with(REBALANCE_STARTED);

@@ -1,11 +1,11 @@
-//! Names that repeat: topic names shared between groups, and the hash of group ids.
+//! Interns topic names that groups share, and hashes group ids.
 
 use std::hash::{BuildHasher, DefaultHasher, Hasher};
 use std::sync::Arc;
 
 use indexmap::IndexSet;
 
-/// Hashes with a seed, so that the order of a map repeats and its collisions cannot be chosen.
+/// A seeded hasher, so that a map's order is reproducible and clients cannot choose colliding keys.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Seeded(pub(crate) u64);
 
@@ -19,14 +19,15 @@ impl BuildHasher for Seeded {
     }
 }
 
-/// Small, because each of a node's shards keeps this many names of deleted topics.
+/// The minimum number of names at which unused ones are dropped. It is small, because each of a node's shards may keep
+/// this many names of deleted topics.
 const SWEEP_AT_MIN: usize = 16;
 
-/// Topic names, each held once however many groups commit to the topic.
+/// Interned topic names. Each is stored once, however many groups commit to the topic.
 #[derive(Debug)]
 pub(crate) struct Names {
     names: IndexSet<Arc<str>, Seeded>,
-    /// At this many the unused ones are dropped.
+    /// Unused names are dropped when the set reaches this size.
     sweep_at: usize,
 }
 
@@ -38,7 +39,7 @@ impl Names {
         }
     }
 
-    /// The shared form of a name.
+    /// Returns the interned copy of a name.
     pub(crate) fn intern(&mut self, name: &str) -> Arc<str> {
         if let Some(known) = self.names.get(name) {
             return known.clone();

@@ -1,4 +1,4 @@
-//! The committed offsets of one group, packed: a coordinator holds millions.
+//! The committed offsets of one group, in a compact form because a coordinator holds millions.
 //!
 //! Rare fields (metadata, an expiry, a different topic id) are boxed. Each topic name has one topic id, that of its
 //! first committed offset.
@@ -22,11 +22,11 @@ pub struct Committed {
     pub leader_epoch: Option<LeaderEpoch>,
     /// The client's own metadata; `None` if it is empty.
     pub metadata: Option<Box<str>>,
-    /// When it was committed.
+    /// When the offset was committed.
     pub committed_at: Timestamp,
-    /// When it expires, if the client said so.
+    /// When the offset expires, if the client set a retention time.
     pub expires_at: Option<Timestamp>,
-    /// The topic it was committed for, if the client said so.
+    /// The id of the topic that the offset was committed for, if known.
     pub topic_id: Option<TopicId>,
 }
 
@@ -54,7 +54,7 @@ impl Committed {
         }
     }
 
-    /// Whether it was committed for another topic with the same name.
+    /// Whether the offset was committed for another topic with the same name.
     pub(crate) fn is_of_another(&self, topic: Option<TopicId>) -> bool {
         matches!((self.topic_id, topic), (Some(ours), Some(theirs)) if ours != theirs)
     }
@@ -69,7 +69,7 @@ struct Packed {
     rare: Option<Box<Rare>>,
 }
 
-/// The fields that few offsets have. Its topic id always overrides that of the topic.
+/// The fields that few offsets have. The topic id here always overrides the one in [`TopicOffsets`].
 #[derive(Debug)]
 struct Rare {
     metadata: Option<Box<str>>,
@@ -212,7 +212,7 @@ impl GroupOffsets {
         })
     }
 
-    /// Returns whether the key is new.
+    /// Stores an offset, and returns whether the partition had none before.
     pub(crate) fn set(
         &mut self,
         names: &mut Names,
@@ -241,7 +241,7 @@ impl GroupOffsets {
         is_new
     }
 
-    /// Returns whether there was one.
+    /// Removes an offset, and returns whether it existed.
     pub(crate) fn remove(&mut self, topic: &str, partition: PartitionId) -> bool {
         let Some(of_topic) = self.topics.get_mut(topic) else {
             return false;

@@ -1,8 +1,8 @@
-//! Offsets that open transactions have written, until their markers.
+//! Offsets that open transactions have written. They are pending until the transaction's marker.
 //!
-//! Keeps I9: of all committed records of a key, the one that is last in the log counts. Compaction keeps
-//! that record, so a replay gives the same offsets before and after it. A pending offset is therefore
-//! dropped as soon as a later record of its key is committed.
+//! Keeps I9: of all committed records of a key, the last in the log wins. Compaction keeps that record, so a replay
+//! gives the same offsets before and after compaction. A pending offset is therefore dropped as soon as a later record
+//! of its key is committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,9 +22,9 @@ pub(crate) struct OffsetKey {
 /// The pending offsets of all groups of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct PendingOffsets {
-    /// In the order of the log, with at most one entry per producer. No list is empty.
+    /// The pending offsets of each key in log order, with at most one entry per producer. No list is empty.
     by_key: BTreeMap<OffsetKey, Vec<(ProducerId, Committed)>>,
-    /// The same entries. No set is empty.
+    /// The keys of `by_key`, indexed by producer. No set is empty.
     by_producer: BTreeMap<ProducerId, BTreeSet<OffsetKey>>,
     count: usize,
     bytes: usize,
@@ -90,7 +90,7 @@ impl PendingOffsets {
     /// Adds the newest record of a key. It replaces an earlier one of the same transaction.
     pub(crate) fn insert(&mut self, producer: ProducerId, key: &OffsetKey, offset: Committed) {
         self.remove_where(key, |_, writer| writer == producer);
-        // The strings must not keep the record's batch in memory.
+        // Copy the strings, so that they do not keep the record's batch in memory.
         let key = OffsetKey::new(&key.group.detached(), &key.topic.detached(), key.partition);
         self.count += 1;
         self.bytes += weight(&key, &offset);
@@ -99,7 +99,7 @@ impl PendingOffsets {
         self.by_key.entry(key).or_default().push((producer, offset));
     }
 
-    /// Drops the pending offsets of a key, because a later record outside a transaction has it.
+    /// Drops the pending offsets of a key, because a later non-transactional record has the same key.
     pub(crate) fn supersede(&mut self, key: &OffsetKey) {
         self.remove_where(key, |_, _| true);
     }

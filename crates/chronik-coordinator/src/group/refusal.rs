@@ -9,9 +9,9 @@ use crate::group::request::truncated;
 /// An error code with its cause.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {
-    /// Its code.
+    /// The error code.
     pub code: ErrorCode,
-    /// Its cause; empty if the code says it all.
+    /// The error message; empty if the code needs no explanation.
     pub message: String,
 }
 
@@ -37,7 +37,7 @@ impl Refusal {
         Self::new(failed.coordinator_error(), message)
     }
 
-    /// The message for a response. It may quote ids, and must fit into a string of the protocol.
+    /// The message for a response. It is truncated, because it may quote long ids and must fit into a protocol string.
     pub fn text(&self) -> Option<Str> {
         (!self.message.is_empty()).then(|| truncated(&self.message, 4096).into())
     }

@@ -1,4 +1,4 @@
-//! What the shard says: answers to tickets, and from when on the shell may send them.
+//! The shard's responses to requests.
 
 use chronik_protocol::Str;
 use chronik_protocol::generated::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
@@ -16,67 +16,67 @@ use chronik_types::{ErrorCode, GroupProtocol};
 use crate::group::refusal::Refusal;
 use crate::group::share_state::{ShareOffset, ShareResult};
 
-/// The answer of each kind of request, as the newest version says it. What older versions say
-/// otherwise is the shell's: a null protocol name as an empty one (JoinGroup before v7), the only
-/// member's error as the error of the whole (LeaveGroup before v3), a group that is not found as
-/// `Dead` without an error (DescribeGroups before v6), topic ids instead of names.
+/// The response to each kind of request, in the form of its newest version. The server adapts it for older versions: a
+/// null protocol name becomes empty (JoinGroup before v7), the only member's error becomes the top-level error
+/// (LeaveGroup before v3), and a missing group becomes `Dead` without an error (DescribeGroups before v6). The server
+/// also converts between topic ids and names.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Reply {
-    /// To JoinGroup.
+    /// The response to JoinGroup.
     JoinGroup(JoinGroupResponse),
-    /// To SyncGroup.
+    /// The response to SyncGroup.
     SyncGroup(SyncGroupResponse),
-    /// To Heartbeat.
+    /// The response to Heartbeat.
     Heartbeat(HeartbeatResponse),
-    /// To LeaveGroup.
+    /// The response to LeaveGroup.
     LeaveGroup(LeaveGroupResponse),
-    /// To ConsumerGroupHeartbeat and ShareGroupHeartbeat.
+    /// The response to ConsumerGroupHeartbeat or ShareGroupHeartbeat.
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
-    /// To ConsumerGroupHeartbeat, which had no effect: the shell matches the member's regular
-    /// expression against the topics, and repeats the request with the result.
+    /// The ConsumerGroupHeartbeat was not applied. The server must match the member's regular expression against the
+    /// topics, and repeat the request with the result.
     MatchPattern {
         /// The regular expression.
         pattern: Str,
-        /// Whether the group has no earlier result for it.
+        /// Whether the group has no earlier result for this expression.
         is_new: bool,
     },
-    /// To ConsumerGroupDescribe and ShareGroupDescribe, for the groups of this shard.
+    /// The response to ConsumerGroupDescribe or ShareGroupDescribe, for the groups of this shard.
     DescribeConsumerGroups(Vec<DescribedConsumerGroup>),
-    /// To a description of groups of any protocol; `None` for a classic or missing group.
+    /// The descriptions of groups of any protocol; `None` for a classic or missing group.
     DescribeAnyGroups(Vec<Option<(GroupProtocol, DescribedConsumerGroup)>>),
-    /// To the operations of a leader, in their order.
+    /// The results of a partition leader's share operations, in request order.
     ShareResults(Result<Vec<ShareResult>, Refusal>),
     /// The offsets of a share group that were listed or deleted.
     ShareOffsets(Result<Vec<ShareOffset>, Refusal>),
-    /// To StreamsGroupHeartbeat, with the internal topics that the shell creates.
+    /// The response to StreamsGroupHeartbeat, with the internal topics that the server must create.
     StreamsHeartbeat(Box<StreamsGroupHeartbeatResponse>, Vec<InternalTopic>),
-    /// To StreamsGroupDescribe, for the groups of this shard.
+    /// The response to StreamsGroupDescribe, for the groups of this shard.
     DescribeStreamsGroups(Vec<DescribedStreamsGroup>),
-    /// To OffsetCommit and TxnOffsetCommit; names and topic ids as in the request.
+    /// The response to OffsetCommit or TxnOffsetCommit, with the topic names and ids of the request.
     OffsetCommit(OffsetCommitResponse),
-    /// To a marker.
+    /// The result of writing a transaction marker.
     WriteMarker(ErrorCode),
-    /// To OffsetFetch of one group; names always, topic ids where known.
+    /// The response to OffsetFetch for one group. It always has topic names, and topic ids where they are known.
     OffsetFetch(OffsetFetchResponseGroup),
-    /// To OffsetDelete.
+    /// The response to OffsetDelete.
     OffsetDelete(OffsetDeleteResponse),
-    /// To DescribeGroups, for the groups of this shard.
+    /// The response to DescribeGroups, for the groups of this shard.
     DescribeGroups(Vec<DescribedGroup>),
-    /// To ListGroups, this shard's.
+    /// The response to ListGroups, with the groups of this shard.
     ListGroups(Vec<ListedGroup>),
-    /// To DeleteGroups, for the groups of this shard.
+    /// The response to DeleteGroups, for the groups of this shard.
     DeleteGroups(Vec<DeletableGroupResult>),
 }
 
 /// An internal topic that a Streams group needs and that does not exist.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InternalTopic {
-    /// Its name.
+    /// The topic name.
     pub name: Str,
-    /// Its partition count.
+    /// The partition count.
     pub partitions: usize,
-    /// `None` for the cluster's default.
+    /// The replication factor; `None` uses the cluster's default.
     pub replication_factor: Option<i16>,
-    /// Its configuration.
+    /// The topic configuration.
     pub configs: Vec<(Str, Str)>,
 }

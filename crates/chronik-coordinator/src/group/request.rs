@@ -17,17 +17,18 @@ use crate::group::share_state::ShareOperation;
 /// A request about the state of a share group's partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ShareRequest {
-    /// The operations of a leader, at most one for each partition.
+    /// The operations that a partition leader requests, at most one for each partition.
     Operate(Vec<(TopicId, PartitionId, ShareOperation)>),
     /// List the offsets.
     Describe,
-    /// Set start offsets of a group without members, which need not exist.
+    /// Set the start offsets of a group that has no members. The group need not exist.
     Reset(Vec<(TopicId, PartitionId, Offset)>),
-    /// Delete the states of topics from a group without members.
+    /// Delete the delivery state of these topics from a group that has no members.
     Delete(Vec<TopicId>),
 }
 
-/// The limit of protocols per member; clients have a few. Selecting the group's protocol scans those of all members.
+/// The maximum number of protocols per member; real clients have only a few. It is limited because selecting the
+/// group's protocol scans the protocols of all members.
 pub(crate) const PROTOCOLS_MAX: usize = 1_000;
 
 /// The sender of a request.
@@ -42,9 +43,9 @@ pub struct Client {
 /// A protocol that a member supports, such as an assignor.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Protocol {
-    /// Its name.
+    /// The protocol name.
     pub name: Str,
-    /// Opaque to the coordinator. For a consumer, it is the subscription.
+    /// The member's metadata, which is opaque to the coordinator. For a consumer, it is the subscription.
     pub metadata: Bytes,
 }
 
@@ -55,7 +56,7 @@ pub struct JoinGroup {
     pub group: Str,
     /// The member id; `None` until one is assigned.
     pub member: Option<Str>,
-    /// The instance of a static member.
+    /// The instance id of a static member.
     pub instance: Option<Str>,
     /// The sender.
     pub client: Client,
@@ -63,17 +64,17 @@ pub struct JoinGroup {
     pub session_timeout: Duration,
     /// How long a rebalance waits for the member; v0 has only the session timeout.
     pub rebalance_timeout: Duration,
-    /// Such as `consumer` or `connect`.
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: Str,
     /// The member's protocols, in order of preference.
     pub protocols: Vec<Protocol>,
-    /// Why it joins (v8).
+    /// The client's reason for joining (v8).
     pub reason: Option<Str>,
     /// Whether a new dynamic member gets MEMBER_ID_REQUIRED and must join again with its id (v4, KIP-394).
     pub requires_known_member_id: bool,
     /// Whether the response may have `skip_assignment` (v9).
     pub skip_assignment_allowed: bool,
-    /// Makes the id of a new member unique; random.
+    /// A random UUID that makes the id of a new member unique.
     pub new_member: Uuid,
 }
 
@@ -86,7 +87,7 @@ pub struct SyncGroup {
     pub generation: i32,
     /// The member.
     pub member: Str,
-    /// The instance of a static member.
+    /// The instance id of a static member.
     pub instance: Option<Str>,
     /// Must match the group's protocol type (v5).
     pub protocol_type: Option<Str>,
@@ -105,7 +106,7 @@ pub struct Heartbeat {
     pub generation: i32,
     /// The member.
     pub member: Str,
-    /// The instance of a static member.
+    /// The instance id of a static member.
     pub instance: Option<Str>,
 }
 
@@ -123,7 +124,7 @@ pub struct LeaveGroup {
 pub struct Leaver {
     /// The member id; `None` removes a static member by its instance id alone.
     pub member: Option<Str>,
-    /// The instance of a static member.
+    /// The instance id of a static member.
     pub instance: Option<Str>,
     /// The reason for leaving (v5).
     pub reason: Option<Str>,
@@ -138,23 +139,23 @@ pub struct OffsetCommit {
     pub generation: Option<i32>,
     /// The member.
     pub member: Option<Str>,
-    /// The instance of a static member.
+    /// The instance id of a static member.
     pub instance: Option<Str>,
     /// How long to keep the offsets (v2-4); `None` uses the broker's setting.
     pub retention: Option<Duration>,
-    /// Whether the version has member epochs (v9). A generation of a group that does not exist is
-    /// then GROUP_ID_NOT_FOUND, and not ILLEGAL_GENERATION.
+    /// Whether the request version supports member epochs (v9). If so, a commit with a generation to a group that does
+    /// not exist gets GROUP_ID_NOT_FOUND instead of ILLEGAL_GENERATION.
     pub tells_group_not_found: bool,
-    /// What to commit.
+    /// The offsets to commit, by topic.
     pub topics: Vec<CommitTopic>,
 }
 
-/// TxnOffsetCommit v0-5. The shell has verified that the shard's partition is in the transaction.
+/// TxnOffsetCommit v0-5. The server has verified that the shard's partition is in the transaction.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TxnOffsetCommit {
     /// The producer of the transaction.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
     /// The offsets, and from v3 the consumer that read up to them (KIP-447).
     pub commit: OffsetCommit,
@@ -163,11 +164,11 @@ pub struct TxnOffsetCommit {
 /// A topic's part of a commit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CommitTopic {
-    /// Its name; the shell resolves an id.
+    /// The topic name. If the request has only an id, the server resolves it.
     pub name: Str,
-    /// Its id. The request has it from v10 on; the shell fills it in for older ones, as Kafka does.
+    /// The topic id. The request has it from v10 on; the server fills it in for older versions, as Kafka does.
     pub topic_id: Option<TopicId>,
-    /// Its partitions.
+    /// The offsets of the topic's partitions.
     pub partitions: Vec<CommitPartition>,
 }
 
@@ -200,11 +201,11 @@ pub struct OffsetFetch {
 /// A topic's part of a fetch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FetchTopic {
-    /// Its name; the shell resolves an id.
+    /// The topic name. If the request has only an id, the server resolves it.
     pub name: Str,
-    /// Its id, if known: an offset committed for another topic of the name is not shown.
+    /// The topic id, if known. An offset that was committed for another topic with the same name is not returned.
     pub topic_id: Option<TopicId>,
-    /// Its partitions.
+    /// The partitions to fetch.
     pub partitions: Vec<PartitionId>,
 }
 
@@ -213,30 +214,30 @@ pub struct FetchTopic {
 pub struct OffsetDelete {
     /// The group.
     pub group: Str,
-    /// What to delete.
+    /// The partitions whose offsets are deleted, by topic.
     pub topics: Vec<DeleteTopic>,
 }
 
 /// A topic's part of a deletion.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeleteTopic {
-    /// Its name.
+    /// The topic name.
     pub name: Str,
-    /// Its partitions.
+    /// The partitions whose offsets are deleted.
     pub partitions: Vec<PartitionId>,
 }
 
 /// ListGroups v0-5. An empty filter matches all groups. Filters ignore case.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ListGroups {
-    /// Names of states.
+    /// The names of the group states to list.
     pub states: Vec<Str>,
-    /// Names of types.
+    /// The names of the group types to list.
     pub types: Vec<Str>,
 }
 
 impl JoinGroup {
-    /// From the wire. `new_member` is random.
+    /// Converts the wire request. `new_member` is a random UUID.
     pub fn from_wire(
         request: JoinGroupRequest,
         version: i16,
@@ -271,7 +272,7 @@ impl JoinGroup {
 }
 
 impl SyncGroup {
-    /// From the wire.
+    /// Converts the wire request.
     pub fn from_wire(request: SyncGroupRequest) -> Self {
         let assignments = request.assignments.into_iter();
         Self {
@@ -289,7 +290,7 @@ impl SyncGroup {
 }
 
 impl Heartbeat {
-    /// From the wire.
+    /// Converts the wire request.
     pub fn from_wire(request: HeartbeatRequest) -> Self {
         Self {
             group: request.group_id,
@@ -301,7 +302,7 @@ impl Heartbeat {
 }
 
 impl LeaveGroup {
-    /// From the wire.
+    /// Converts the wire request.
     pub fn from_wire(request: LeaveGroupRequest, version: i16) -> Self {
         let members = if version < 3 {
             vec![Leaver {
@@ -327,7 +328,7 @@ impl LeaveGroup {
 }
 
 impl OffsetCommit {
-    /// From the wire, with the names of topics filled in, and their ids where they are known.
+    /// Converts the wire request. The caller has filled in the topic names, and the topic ids where they are known.
     pub fn from_wire(request: OffsetCommitRequest, version: i16) -> Self {
         let topics = request.topics.into_iter().map(|topic| CommitTopic {
             name: topic.name,
@@ -358,7 +359,7 @@ impl OffsetCommit {
 }
 
 impl OffsetDelete {
-    /// From the wire.
+    /// Converts the wire request.
     pub fn from_wire(request: OffsetDeleteRequest) -> Self {
         let topics = request.topics.into_iter().map(|topic| DeleteTopic {
             name: topic.name,
@@ -396,7 +397,7 @@ pub(crate) fn as_millis(timeout: Duration) -> i32 {
     i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// The start of a text, at most `max` bytes.
+/// Truncates a text to at most `max` bytes, at a character boundary.
 pub(crate) fn truncated(text: &str, max: usize) -> &str {
     let mut end = max.min(text.len());
     while !text.is_char_boundary(end) {
@@ -405,7 +406,7 @@ pub(crate) fn truncated(text: &str, max: usize) -> &str {
     &text[..end]
 }
 
-/// The longest member, instance or rack id, in bytes. Ids are part of keys and of timers.
+/// The maximum length of a member, instance or rack id. It is limited because ids are part of record keys and timers.
 pub(crate) const ID_BYTES_MAX: usize = 1024;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What the operator set that the coordinator's decisions depend on.
+//! The settings that the group coordinator's decisions depend on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::assignor::Assignor;
 use crate::memory::CoordinatorMemory;
 
-/// Kafka's broker settings, and our own bounds.
+/// Kafka's broker settings for groups, and Chronik's own limits.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
     /// `group.min.session.timeout.ms`.
@@ -27,32 +27,32 @@ pub struct Settings {
     pub assignors: Vec<Assignor>,
     /// Whether `group.consumer.migration.policy` lets a classic group with members become a consumer group.
     pub may_upgrade: bool,
-    /// Whether it lets a consumer group with members become a classic group.
+    /// Whether `group.consumer.migration.policy` lets a consumer group with members become a classic group.
     pub may_downgrade: bool,
     /// `offset.metadata.max.bytes`; Kafka counts UTF-16 code units.
     pub offset_metadata_max: usize,
     /// `offsets.retention.minutes`.
     pub offsets_retention: Duration,
-    /// `offsets.retention.check.interval.ms`: how late retention may be.
+    /// `offsets.retention.check.interval.ms`: the longest delay before expired offsets are removed.
     pub offsets_retention_check_interval: Duration,
-    /// Bytes that members of all groups of the shard may hold: metadata, assignments, pending ids.
+    /// The memory limit for the members of all groups of the shard, in bytes: metadata, assignments and pending ids.
     pub held_bytes_max: usize,
-    /// What the groups of all shards of the node may hold together: members, ids, offsets with
-    /// their metadata, events. The shards share it.
+    /// The memory budget that all group shards of the node share. It covers members, ids, offsets with their metadata,
+    /// and events.
     pub room: Arc<CoordinatorMemory>,
-    /// Members of one group that have an id but have not joined with it yet.
+    /// The maximum number of members of one group that have an id but have not joined with it yet.
     pub pending_members_max: usize,
-    /// Groups of the shard.
+    /// The maximum number of groups in the shard.
     pub groups_max: usize,
-    /// Committed offsets of the shard.
+    /// The maximum number of committed offsets in the shard.
     pub offsets_max: usize,
-    /// Bytes of the records of one decision, as a whole batch. A request that needs more is refused
-    /// before they are made; not more than the partition's `max.message.bytes` makes sense.
+    /// The maximum size of the batch with one decision's records. A request that needs more is refused before its
+    /// records are built. It should not exceed the partition's `max.message.bytes`.
     pub batch_bytes_max: usize,
-    /// Bytes of one OffsetFetch answer of one group, as it is held before it is encoded.
+    /// The maximum size of the OffsetFetch response for one group, measured in memory before it is encoded.
     pub answer_bytes_max: usize,
-    /// Keys the hash of group ids, so that nobody outside can choose ids that collide. Random in
-    /// a node, the seed's in a simulation.
+    /// The seed for hashing group ids, so that clients cannot choose ids that collide. It is random on a real node, and
+    /// derived from the run's seed in a simulation.
     pub hash_seed: u64,
 }
 

@@ -2,14 +2,14 @@
 
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
-/// Identifies one load of a state. Only its holder may write.
+/// Identifies one load of a delivery state by a partition leader. Only the current owner may write the state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShareOwner {
     /// The leader epoch of the node that loaded the state.
     pub leader_epoch: i32,
-    /// Rises with each load and each reset.
+    /// The state epoch, which increases with each load and each reset.
     pub state_epoch: i32,
-    /// Tells the state from a deleted one that had the same epochs.
+    /// When the state was created. This distinguishes it from a deleted state that had the same epochs.
     pub created_at: Timestamp,
 }
 
@@ -34,13 +34,13 @@ impl ShareOwner {
 /// The whole state, so that a later snapshot replaces all earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShareSnapshot {
-    /// Its writer.
+    /// The owner that wrote the snapshot.
     pub owner: ShareOwner,
-    /// Orders the snapshots of one owner; it wraps around.
+    /// The sequence number that orders the snapshots of one owner. It wraps around.
     pub sequence: i32,
-    /// All records before it are finished.
+    /// The start offset. All records before it are finished.
     pub start: Offset,
-    /// Ascending. A record that is in none has not been delivered.
+    /// The ranges in ascending order. A record that is in no range has not been delivered.
     pub ranges: Vec<StoredRange>,
 }
 
@@ -75,9 +75,9 @@ pub struct StoredRange {
     pub first: i64,
     /// The last offset.
     pub last: i64,
-    /// Their state.
+    /// The delivery state of these offsets.
     pub state: StoredState,
-    /// The deliveries that have ended.
+    /// The number of delivery attempts that have ended.
     pub count: i16,
 }
 
@@ -96,7 +96,7 @@ pub enum StoredState {
 }
 
 impl StoredState {
-    /// Any other code counts as available, so that no record is skipped.
+    /// Decodes a stored code. An unknown code counts as available, so that no record is skipped.
     pub const fn from_code(code: i8) -> Self {
         match code {
             2 => Self::Acknowledged,
@@ -107,12 +107,12 @@ impl StoredState {
     }
 }
 
-/// What the leader of a partition requests for a group's state of it.
+/// An operation that a partition leader requests on a share group's delivery state for that partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ShareOperation {
     /// Become the owner, and read the state.
     Load {
-        /// The leader epoch since which the sender leads.
+        /// The leader epoch in which the sender became the leader.
         leader_epoch: LeaderEpoch,
         /// The start offset if there is no state yet.
         start: Offset,
@@ -131,9 +131,9 @@ pub struct ShareOffset {
     pub topic: TopicId,
     /// The partition.
     pub partition: PartitionId,
-    /// All records before it are finished.
+    /// The start offset. All records before it are finished.
     pub start: Offset,
-    /// How many later records are finished too.
+    /// How many records from the start offset on are finished too.
     pub finished: i64,
     /// The leader epoch of the last owner; 0 after a reset.
     pub leader_epoch: i32,

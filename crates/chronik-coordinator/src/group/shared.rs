@@ -1,4 +1,4 @@
-//! What all groups of a shard share: settings, deadlines, who waits, and what a call has gathered.
+//! The state that all groups of a shard share: settings, timers, parked requests, and the output of the current call.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,27 +18,26 @@ use crate::group::reply::Reply;
 use crate::group::settings::Settings;
 use crate::memory::Charge;
 
-/// Handed to a group with everything that is asked of it.
+/// The context that is passed to a group with every call.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) settings: Settings,
     pub(crate) cluster: Arc<dyn ClusterMetadata>,
     pub(crate) deadlines: Deadlines,
-    /// Requests that wait in a member: (group, member).
+    /// The parked requests, each with its group id and member id.
     pub(crate) parked: BTreeMap<Ticket, (Str, Str)>,
     /// Bytes held by members and pending ids of all groups.
     pub(crate) held_bytes: usize,
-    /// That, and all else that groups hold.
+    /// The shard's charge against the memory budget: `held_bytes`, plus all other memory of its groups.
     pub(crate) charge: Charge,
     pub(crate) pending_offsets: PendingOffsets,
-    /// Gathered by the call under way.
+    /// The responses collected during the current call.
     pub(crate) answers: Vec<Answer<Reply>>,
     pub(crate) records: Vec<Record>,
     pub(crate) notices: Vec<Notice>,
-    /// What [`Self::records`] take in their batch, in bytes.
+    /// The size of [`Self::records`] in their batch, in bytes.
     record_bytes: usize,
-    /// A record could not be written in its format, or all together are too large. There are no
-    /// records then.
+    /// Whether a record could not be encoded, or the records together exceed the batch size. If so, `records` is empty.
     pub(crate) unwritable: bool,
 }
 
@@ -60,7 +59,8 @@ impl Shared {
         }
     }
 
-    /// A shell that never takes notices loses the later ones.
+    /// Queues a notice for the node's log. The queue is bounded, so later notices are dropped if the server never takes
+    /// any.
     pub(crate) fn notify(&mut self, notice: Notice) {
         if self.notices.len() < 1000 {
             self.notices.push(notice);
@@ -91,7 +91,7 @@ impl Shared {
         self.refuse_records();
     }
 
-    /// Gathers a record that can also be appended later; gives whether the batch had room for it.
+    /// Adds a record that could also be appended later, and returns whether it fit into the batch.
     pub(crate) fn record_if_it_fits(&mut self, record: Result<Record, EncodeError>) -> bool {
         let bytes = self.record_bytes + record.as_ref().map_or(0, |r| self.size_as_next(r));
         let fits = BatchHeader::SIZE + bytes <= self.settings.batch_bytes_max;
@@ -101,7 +101,7 @@ impl Shared {
         fits
     }
 
-    /// Whether the gathered records take half of a batch or more.
+    /// Whether the collected records fill at least half of a batch.
     pub(crate) fn is_batch_half_full(&self) -> bool {
         self.record_bytes >= self.settings.batch_bytes_max / 2
     }
@@ -114,28 +114,28 @@ impl Shared {
         )
     }
 
-    /// Nothing that was gathered can be appended.
+    /// Discards the collected records, and marks the decision as unwritable.
     pub(crate) fn refuse_records(&mut self) {
         self.unwritable = true;
         self.records = Vec::new();
         self.record_bytes = 0;
     }
 
-    /// Takes what was gathered, and whether it was refused.
+    /// Takes the collected records, and whether the decision is unwritable.
     pub(crate) fn take_records(&mut self) -> (Vec<Record>, bool) {
         self.record_bytes = 0;
         let unwritable = std::mem::take(&mut self.unwritable);
         (std::mem::take(&mut self.records), unwritable)
     }
 
-    /// What a member or a pending id holds is `after` now, and was `before`.
+    /// Changes the memory charged for a member or a pending id from `before` to `after` bytes.
     pub(crate) fn hold(&mut self, before: usize, after: usize) {
         self.held_bytes = self.held_bytes - before + after;
         self.charge.change(before, after);
     }
 
-    /// Refuses growth of members beyond the budget (I14). Existing members get the larger allowance.
-    /// For a new member, `admission` is what its group needs besides.
+    /// Refuses growth of members beyond the memory budget (I14). Existing members get a higher limit than new ones. For
+    /// a new member, `admission` is the additional memory that its group needs.
     pub(crate) fn check_growth(
         &self,
         growth: usize,
@@ -152,7 +152,8 @@ impl Shared {
             return Ok(());
         }
         let message = "The coordinator's memory for groups is used up. Delete unused groups, or raise chronik.memory.budget.bytes.";
-        // Clients treat the first as fatal, which must not stop a running application.
+        // Clients treat GROUP_MAX_SIZE_REACHED as fatal, so existing members get a retriable error that does not stop a
+        // running application.
         let code = match admission {
             Some(_) => ErrorCode::GroupMaxSizeReached,
             None => ErrorCode::CoordinatorNotAvailable,
@@ -171,7 +172,7 @@ impl Shared {
         self.arm(group, kind, at);
     }
 
-    /// Checks the group's retention within `offsets.retention.check.interval.ms`.
+    /// Schedules a retention check of the group within `offsets.retention.check.interval.ms`.
     pub(crate) fn schedule_retention_check(&mut self, group: &Str, now: Now) {
         let at = now.instant + self.settings.offsets_retention_check_interval;
         self.arm(group, Kind::Expiry, at);

@@ -12,11 +12,11 @@ use crate::group::request::Client;
 /// The state of a group of any kind.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum GroupState {
-    /// No members; perhaps offsets.
+    /// The group has no members, but may have offsets.
     Empty,
     /// The members of a classic group must join again.
     PreparingRebalance,
-    /// All members of a classic group have joined; the leader assigns.
+    /// All members of a classic group have joined, and wait for the leader's assignment.
     CompletingRebalance,
     /// The topics of a Streams group are missing or wrong.
     NotReady,
@@ -39,7 +39,7 @@ impl GroupState {
         Self::Stable,
     ];
 
-    /// Kafka's name.
+    /// The state's name in Kafka.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -56,27 +56,27 @@ impl GroupState {
 /// A group as plain data.
 #[derive(Clone, PartialEq, Debug)]
 pub struct GroupView {
-    /// Its id.
+    /// The group id.
     pub id: Str,
-    /// `classic`, or the name of its protocol.
+    /// The group type: `classic`, or the name of the group's protocol.
     pub group_type: &'static str,
-    /// Its state.
+    /// The group's state.
     pub state: GroupState,
-    /// Its generation, 0 before the first; or the group epoch.
+    /// The generation of a classic group (0 before the first), or else the group epoch.
     pub generation: i32,
-    /// What it is about.
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: Option<Str>,
     /// The protocol of the generation, or the server-side assignor.
     pub protocol: Option<Str>,
-    /// The member that assigns.
+    /// The id of the group leader, which computes the assignment.
     pub leader: Option<Str>,
-    /// Its members, by id.
+    /// The members, sorted by id.
     pub members: Vec<MemberView>,
-    /// Ids that were given out and not used yet.
+    /// The number of member ids that were issued but have not joined yet.
     pub pending_members: usize,
     /// Committed offsets, by topic and partition.
     pub offsets: Vec<(String, PartitionId, Committed)>,
-    /// How many more there are.
+    /// The number of committed offsets that are omitted from `offsets`.
     pub offsets_left_out: usize,
     /// The last events, the oldest first.
     pub events: Vec<GroupEvent>,
@@ -85,23 +85,24 @@ pub struct GroupView {
 /// A member as plain data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberView {
-    /// Its id.
+    /// The member id.
     pub id: Str,
-    /// The instance of a static member.
+    /// The instance id of a static member.
     pub instance: Option<Str>,
-    /// Its client.
+    /// The member's client id and host.
     pub client: Client,
-    /// What it was assigned; opaque.
+    /// The member's assignment, which is opaque to the coordinator.
     pub assignment: Bytes,
 }
 
-/// A group with what it is meant to read.
+/// A group with its subscribed topics and its expiry time.
 #[derive(Clone, PartialEq, Debug)]
 pub struct GroupReading {
-    /// Its members, offsets and events.
+    /// The group's members, offsets and events.
     pub view: GroupView,
-    /// If the coordinator assigns, only those for which the group has offsets.
+    /// The subscribed topics. If the coordinator computes the assignment, only topics for which the group has offsets
+    /// are listed.
     pub subscribed_topics: Vec<Str>,
-    /// When its last offset expires, unless a member joins or commits.
+    /// When the group's last offset expires, unless a member joins or commits before then.
     pub expires_at: Option<Timestamp>,
 }

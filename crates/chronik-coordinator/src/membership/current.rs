@@ -11,9 +11,9 @@ use crate::group::refusal::Refusal;
 /// The epoch of a static member that has left and whose instance may come back.
 pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// What is kept with an assigned partition or task, including the member epoch in which it was assigned.
+/// The data kept with an assigned partition or task, including the member epoch in which it was assigned.
 pub(crate) trait Grant: Copy + Eq + Debug + 'static {
-    /// The same as if it was assigned in epoch 0.
+    /// Returns this grant as if it had been assigned in epoch 0.
     fn backdated(self) -> Self;
 }
 
@@ -22,12 +22,12 @@ pub(crate) type CurrentOf<T> = Current<<T as GroupType>::Unit, <T as GroupType>:
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Current<U, G> {
     pub(crate) epoch: i32,
-    /// The epoch before the last change. The member still has it if the response was lost.
+    /// The epoch before the last change. The member still uses it if the response was lost.
     pub(crate) previous_epoch: i32,
-    /// Whether another member still holds a part of its target.
+    /// Whether another member still holds a part of this member's target assignment.
     pub(crate) is_waiting: bool,
     pub(crate) assigned: BTreeMap<U, G>,
-    /// What it must give up before its epoch advances.
+    /// The partitions or tasks that the member must give up before its epoch advances.
     pub(crate) revoking: BTreeMap<U, G>,
 }
 
@@ -54,8 +54,8 @@ impl<U: Clone + Ord + 'static, G: Grant> Current<U, G> {
         self.epoch == target_epoch && !self.is_waiting && self.revoking.is_empty()
     }
 
-    /// The assignment of a static member between two processes. The next one has an epoch of at
-    /// least 0, so it may commit for all of it.
+    /// The assignment of a static member while it restarts. It is backdated to epoch 0, so that the next process may
+    /// commit for all of it whatever its epoch.
     pub(crate) fn released(&self, epoch: i32) -> Self {
         let assigned = self.assigned.iter();
         let assigned = assigned.map(|(unit, grant)| (unit.clone(), grant.backdated()));
@@ -66,7 +66,7 @@ impl<U: Clone + Ord + 'static, G: Grant> Current<U, G> {
         }
     }
 
-    /// The member stays in its epoch until it has given up `revoking`.
+    /// Returns the state in which the member keeps its epoch until it has given up `revoking`.
     pub(crate) fn begin_revoking(
         &self,
         assigned: BTreeMap<U, G>,
@@ -81,7 +81,7 @@ impl<U: Clone + Ord + 'static, G: Grant> Current<U, G> {
         }
     }
 
-    /// The member in the target's epoch, unless that changes nothing.
+    /// Returns the member's state after it advances to `epoch`, or `None` if nothing would change.
     pub(crate) fn advance(
         &self,
         epoch: i32,
@@ -100,8 +100,8 @@ impl<U: Clone + Ord + 'static, G: Grant> Current<U, G> {
         })
     }
 
-    /// Checks the epoch of a heartbeat, and returns whether the member has missed the last response.
-    /// `owns_subset` is whether it reports only what is assigned to it.
+    /// Checks the epoch of a heartbeat, and returns whether the member has missed the last response. `owns_subset`
+    /// returns whether the member reports only partitions or tasks that are assigned to it.
     pub(crate) fn check_epoch(
         &self,
         protocol: GroupProtocol,

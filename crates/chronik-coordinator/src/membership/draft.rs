@@ -1,7 +1,7 @@
 //! A decision in progress, and the steps that all types of groups share.
 //!
-//! Each write adds a record and changes the state at once, so that the next step sees it. At the end all changes are
-//! undone: the state follows only records that were appended (I9).
+//! Each write adds a record and changes the state immediately, so that the next step sees it. At the end all changes
+//! are undone, because the state may only reflect records that were appended (I9).
 
 use chronik_protocol::Str;
 use chronik_types::{ErrorCode, GroupProtocol};
@@ -33,7 +33,7 @@ pub(crate) struct Draft<'a, T: GroupType> {
 }
 
 impl<T: GroupType> Membership<T> {
-    /// Runs `decide` on a draft. After an error no records are left.
+    /// Runs `decide` on a draft. If it fails, its records are discarded.
     pub(crate) fn draft<R>(
         &mut self,
         shared: &mut Shared,
@@ -149,7 +149,7 @@ impl<T: GroupType> Draft<'_, T> {
         self.write(Change::Current(id.clone(), Some(next)));
     }
 
-    /// A static member leaves until its instance comes back.
+    /// Marks a static member as having left temporarily, until its instance rejoins.
     pub(crate) fn stop_member(&mut self, id: &Str) {
         self.reconcile_to(id, self.state.current(id).released(STATIC_LEAVE_EPOCH));
         self.outcome.member = Some(id.clone());
@@ -190,7 +190,8 @@ impl<T: GroupType> Draft<'_, T> {
         }
     }
 
-    /// Starts a new group epoch if there is a reason for one, or if the inputs have changed as `change` says.
+    /// Starts a new group epoch if a rebalance is needed or the inputs have changed. `change` is the reason to log in
+    /// the second case.
     pub(crate) fn advance_epoch_with(&mut self, inputs: T::Inputs, change: &str) {
         if self.state.inputs() != Some(inputs) {
             self.needs_rebalance(|| change.to_owned());
@@ -212,9 +213,9 @@ impl<T: GroupType> Draft<'_, T> {
         }
     }
 
-    /// Stores the targets that fit into half a batch, and returns whether all did. If not, the epoch stays stale
-    /// and a later decision writes more. Until then two targets may overlap, which is safe: a member takes only
-    /// what is free.
+    /// Stores the targets that fit into half a batch, and returns whether all did. If not, the target epoch stays stale
+    /// and a later decision writes the rest. Until then two targets may overlap, which is safe because a member takes
+    /// only what no other member holds.
     pub(crate) fn write_targets(&mut self, targets: Vec<(Str, T::Target)>) -> bool {
         for (written, (id, target)) in targets.into_iter().enumerate() {
             if written > 0 && self.shared.is_batch_half_full() {
@@ -225,7 +226,7 @@ impl<T: GroupType> Draft<'_, T> {
         true
     }
 
-    /// Marks the targets as those of the group epoch.
+    /// Records that the target assignment is up to date with the group epoch.
     pub(crate) fn write_target_epoch(&mut self) {
         let (epoch, at) = (self.state.epoch(), self.now.wall);
         self.write(Change::TargetEpoch(Some(TargetEpoch { epoch, at })));

@@ -16,7 +16,7 @@ use crate::group::view::GroupState;
 /// The epoch of a new group and of its empty target assignment.
 const FIRST_EPOCH: i32 = 1;
 
-/// The fields change only in [`Self::apply`].
+/// The stored state of a group. Its fields change only in [`Self::apply`].
 #[derive(Debug)]
 pub(crate) struct State<T: GroupType> {
     pub(crate) group_epoch: Option<GroupEpoch<T::Inputs>>,
@@ -28,7 +28,7 @@ pub(crate) struct State<T: GroupType> {
     /// Instance ids with their member ids.
     instances: BTreeSet<(Str, Str)>,
     pub(crate) index: T::Index,
-    /// An estimate of the memory that it holds.
+    /// An estimate of this state's memory use, in bytes.
     pub(crate) bytes: usize,
 }
 
@@ -169,7 +169,7 @@ impl<T: GroupType> State<T> {
         }
     }
 
-    /// The member ids of all keys.
+    /// Every member id that occurs in any stored key.
     pub(super) fn member_ids(&self) -> BTreeSet<&Str> {
         let ids = self.members.keys().chain(self.currents.keys());
         ids.chain(self.targets.keys()).collect_btree()
@@ -187,7 +187,7 @@ impl<T: GroupType> State<T> {
         self.members.get(id).and_then(T::classic_session).is_some()
     }
 
-    /// Whether it is a static member that has left and may come back.
+    /// Whether `id` is a static member that has left and may come back.
     pub(crate) fn is_stopped(&self, id: &Str) -> bool {
         self.current(id).epoch == STATIC_LEAVE_EPOCH
     }
@@ -198,7 +198,7 @@ impl<T: GroupType> State<T> {
         (found == instance).then_some(id)
     }
 
-    /// Checks that a member is in the group, and that it still has its instance.
+    /// Checks that a member is in the group, and that it still owns its instance id.
     pub(crate) fn check_member(&self, id: &Str, instance: Option<&Str>) -> Result<(), ErrorCode> {
         match instance.map(|instance| self.static_member(instance)) {
             Some(Some(owner)) if owner != id => Err(ErrorCode::FencedInstanceId),
@@ -207,7 +207,7 @@ impl<T: GroupType> State<T> {
         }
     }
 
-    /// Panics unless the indexes are those that the values give.
+    /// Panics if the indexes differ from indexes rebuilt from the stored values.
     pub(super) fn check_invariants(&self) {
         let mut rebuilt = Self::new();
         for (id, member) in &self.members {
@@ -228,8 +228,8 @@ impl<T: GroupType> State<T> {
     }
 }
 
-/// Replaces a value, and returns the stored key with the old value. A new key is stored as its `copy`,
-/// since `key` may share a large buffer.
+/// Replaces a value, and returns the stored key with the old value. A new key is copied with `copy`, because `key` may
+/// share a large buffer.
 fn swap<K: Ord + Clone, V>(
     map: &mut BTreeMap<K, V>,
     key: &K,

@@ -1,4 +1,4 @@
-//! DescribeGroups, ListGroups, DeleteGroups, and what follows from the deletion of topics.
+//! DescribeGroups, ListGroups, DeleteGroups, and the removal of offsets of deleted topics.
 
 use std::collections::BTreeSet;
 
@@ -20,13 +20,14 @@ use crate::group::view::GroupState;
 use crate::{classic, encoding};
 
 impl GroupShard {
-    /// Offsets of topics that are not `known` go, if they tell the topic's id: those of a topic
-    /// whose deletion the coordinator did not live to carry out.
+    /// Queues the deletion of offsets whose topic id is not `known`. They remain if the previous coordinator failed
+    /// before it cleaned up after a topic deletion. Offsets without a topic id are kept.
     pub(super) fn expunge_unknown(&mut self, known: impl Fn(TopicId) -> bool) {
         for group in self.groups.values() {
             for topic in group.offsets.topics() {
                 let ids = group.offsets.of(topic).filter_map(|(_, c)| c.topic_id);
-                // Nearly always all the same, and clients wait for this: a run counts once.
+                // Skip consecutive duplicates, because the ids are nearly always all the same and clients are waiting
+                // for this scan.
                 let mut last = None;
                 let ids: BTreeSet<_> = ids
                     .filter(|id| last.replace(*id) != Some(*id))
@@ -53,8 +54,8 @@ impl GroupShard {
             }));
     }
 
-    /// The partitions that have an offset of the deleted topic: those that a tombstone may remove, and
-    /// those that also have an offset of a newer topic of the same name.
+    /// The partitions that have an offset of the deleted topic, in two lists. A tombstone may remove those in the
+    /// first. Those in the second also have an offset of a newer topic of the same name.
     fn partitions_to_expunge(
         &self,
         group: &Group,
@@ -76,7 +77,7 @@ impl GroupShard {
         })
     }
 
-    /// Gathers tombstones of deleted topics, if it is time.
+    /// Adds tombstones for offsets of deleted topics to the decision, unless a retry backoff is running.
     pub(super) fn expunge_some(&mut self, now: Now) -> Option<Step> {
         if self.expunge_at > now.instant {
             return None;
@@ -98,7 +99,7 @@ impl GroupShard {
                     }
                 }
             }
-            // The job ends when it finds nothing: what could not be appended is found again.
+            // The job stays queued until it finds no offsets, so that tombstones whose append failed are written again.
             if !self.shared.records.is_empty() {
                 return Some(Step::Expunge);
             }
@@ -109,7 +110,7 @@ impl GroupShard {
     }
 
     pub(super) fn describe(&mut self, ids: &[Str], ticket: Ticket) -> Step {
-        // Each id once: a group that is named a million times would be copied as often.
+        // Deduplicate the ids, because a group that is named a million times would be copied a million times.
         let mut seen = BTreeSet::new();
         let ids = ids.iter().filter(|id| seen.insert(*id));
         let not_found = |id: &Str, why: &str| DescribedGroup {
@@ -142,7 +143,7 @@ impl GroupShard {
         let lets = |names: &[Str], name: &str| {
             names.is_empty() || names.iter().any(|n| n.eq_ignore_ascii_case(name))
         };
-        // The filters are gone through once, not for each group.
+        // Evaluate the filters once, not for each group.
         let states = GroupState::ALL.into_iter();
         let states: Vec<_> = states
             .filter(|s| lets(&filter.states, s.as_str()))
@@ -160,7 +161,7 @@ impl GroupShard {
     }
 
     pub(super) fn delete_groups(&mut self, ids: Vec<Str>, ticket: Ticket) -> Step {
-        // Each id once, as Kafka answers it.
+        // The response lists each id once, as in Kafka.
         let mut seen = BTreeSet::new();
         let ids = ids.into_iter().filter(|id| seen.insert(id.clone()));
         let results = ids.map(|id| DeletableGroupResult {
@@ -172,7 +173,7 @@ impl GroupShard {
         Step::DeleteGroups { ticket, results }
     }
 
-    /// Gathers the tombstones of a group without members.
+    /// Adds the tombstones of a group without members to the decision.
     fn delete_group(&mut self, id: &Str) -> ErrorCode {
         let Some(group) = self.groups.get(id) else {
             return ErrorCode::GroupIdNotFound;

@@ -102,7 +102,7 @@ impl GroupShard {
         self.shared.answer(ticket, reply, After::Now);
     }
 
-    /// Continues a JoinGroup after the record of its new group was appended, or has failed.
+    /// Continues a JoinGroup after the append of its new group's record has succeeded or failed.
     pub(super) fn finish_join(
         &mut self,
         now: Now,

@@ -1,4 +1,4 @@
-//! OffsetCommit, TxnOffsetCommit, OffsetFetch, OffsetDelete. Old clients commit to the group without a name.
+//! OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete. Old clients commit with an empty group id.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,7 +33,7 @@ use crate::group::request::{
 };
 
 impl GroupShard {
-    /// With a `producer`, the offsets are part of its transaction.
+    /// Handles an offset commit. If `producer` is set, the offsets are part of its transaction.
     pub(super) fn commit(
         &mut self,
         now: Now,
@@ -48,7 +48,8 @@ impl GroupShard {
                 let result = checked
                     .and_then(|()| self.commit_one(now, &commit.group, topic, part, expires_at));
                 if self.shared.unwritable {
-                    // Nothing is encoded any more; those before are told when it has failed.
+                    // The batch is too large, so skip the remaining offsets. The earlier ones get their error in
+                    // `finish_commit`.
                     checked = Err(ErrorCode::InvalidCommitOffsetSize);
                 }
                 OffsetCommitResponsePartition {
@@ -89,7 +90,7 @@ impl GroupShard {
         let asked: usize = commit.topics.iter().map(|t| t.partitions.len()).sum();
         let pending = self.shared.pending_offsets.len();
         if self.offsets + pending + asked > settings.offsets_max {
-            // Those that are there already may be committed again.
+            // At the limit, existing offsets may still be committed again. Only new ones count.
             let group = self.groups.get(&commit.group);
             let new = |t: &CommitTopic| {
                 let parts = t.partitions.iter();
@@ -119,7 +120,7 @@ impl GroupShard {
         }
     }
 
-    /// How many bytes more are held once this is committed, at most.
+    /// The upper bound of the memory that this commit adds, in bytes.
     fn growth(&self, commit: &OffsetCommit) -> usize {
         let none = GroupOffsets::default();
         let group = self.groups.get(&commit.group);
@@ -132,7 +133,7 @@ impl GroupShard {
         group.map_or_else(|| group_weight(&commit.group), |_| 0) + topics.sum::<usize>()
     }
 
-    /// Gathers the record of one offset.
+    /// Adds the record of one offset to the decision.
     fn commit_one(
         &mut self,
         now: Now,
@@ -157,14 +158,14 @@ impl GroupShard {
         let mut value = committed.to_value();
         value.metadata = metadata.clone();
         let key = offsets::key(group, &topic.name, part.partition);
-        // A format's string is shorter than what the operator may allow.
+        // Encoding can fail, because `offset.metadata.max.bytes` may exceed the longest string of the record format.
         let record = encoding::offset(&key, &value);
         let record = record.map_err(|_| ErrorCode::OffsetMetadataTooLarge)?;
         self.shared.record(Ok(record));
         Ok(())
     }
 
-    /// The offsets are committed, or are not.
+    /// Responds to a commit after its append has succeeded or failed.
     pub(super) fn finish_commit(
         &mut self,
         now: Now,
@@ -304,7 +305,7 @@ impl GroupShard {
     }
 }
 
-/// The most memory that the offsets of a commit take while they are pending.
+/// The upper bound of the memory that a commit's offsets use while they are pending.
 fn pending_growth(commit: &OffsetCommit) -> usize {
     let topics = commit.topics.iter().flat_map(|topic| {
         let parts = topic.partitions.iter();
@@ -313,7 +314,7 @@ fn pending_growth(commit: &OffsetCommit) -> usize {
     topics.sum()
 }
 
-/// The offsets that are asked for. A partition is answered once for each time its topic is named.
+/// Returns the requested offsets. A partition appears once for each time that the request names its topic.
 fn fetch_topics(
     offsets: Option<&GroupOffsets>,
     topics: &[FetchTopic],
@@ -360,15 +361,15 @@ fn fetch_all(
     topics.collect()
 }
 
-/// Takes bytes of an answer from what is `left` of its bound. No code says that an answer is too
-/// large; this one is not retried, so that the request does not come again at once.
+/// Subtracts `bytes` from what is `left` of the response's size limit. Kafka has no error code for a response that is
+/// too large. UNKNOWN_SERVER_ERROR is used because clients do not retry it, so the request is not repeated at once.
 fn take(left: &mut usize, bytes: usize) -> Result<(), ErrorCode> {
     let after = left.checked_sub(bytes);
     *left = after.ok_or(ErrorCode::UnknownServerError)?;
     Ok(())
 }
 
-/// An offset as OffsetFetch says it; -1 if there is none.
+/// Converts an offset to its OffsetFetch form, with -1 if there is none.
 fn fetched(
     partition: PartitionId,
     committed: Option<&Committed>,

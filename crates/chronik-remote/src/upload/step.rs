@@ -13,16 +13,16 @@ use crate::view::Sample;
 pub enum Track {
     /// The next manifest.
     Main,
-    /// The chunks that will replace its older ones, with the number of that replacement.
+    /// The chunks that will replace the manifest's older chunks. The number identifies the replacement.
     Replacement(u64),
 }
 
 /// Requests to the store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Finds the greatest manifest, and reads the greatest that is intact.
+    /// Finds the manifest with the highest version, and reads the highest intact manifest.
     ReadManifest,
-    /// Reads this page.
+    /// Reads the page that the entry refers to.
     ReadPage(Entry),
     /// Reads the log, and stores its batches.
     StoreChunks(ChunkPlan),
@@ -30,22 +30,22 @@ pub enum Step {
     StorePage(Page),
     /// Stores a manifest.
     Publish(Publication),
-    /// Stores one chunk with the batches of these, from the offset on.
+    /// Merges the batches of the given chunks, from the given offset on, into one new chunk.
     Merge(Vec<Entry>, Offset),
 }
 
 /// Which records to store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChunkPlan {
-    /// That of the first chunk's entry.
+    /// The base offset of the first chunk's entry.
     pub base: Offset,
     /// Where the read begins.
     pub from: Offset,
-    /// Where it ends at the latest; `None` is the last stable offset when it begins.
+    /// The offset at which the read ends at the latest. `None` means the last stable offset at the start of the read.
     pub upto: Option<Offset>,
     /// A chunk is full once it has this many bytes.
     pub chunk_bytes: u64,
-    /// The log has grown by this much since it was last read.
+    /// The number of bytes by which the log has grown since it was last read.
     pub bytes_min: u64,
     /// Whether the records are old, so that reading them is throttled.
     pub is_backlog: bool,
@@ -54,61 +54,63 @@ pub struct ChunkPlan {
 /// A manifest to store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Publication {
-    /// Its contents.
+    /// The contents of the manifest.
     pub manifest: Arc<Manifest>,
-    /// Its name. The caller gives it a random suffix, and may give it a later time.
+    /// The manifest's version, which is its name. The caller adds a random suffix, and may set a later time.
     pub version: Version,
-    /// It is stored only if this one is still there. Otherwise its chunks are gone too.
+    /// The new manifest is stored only if this previous manifest still exists. If the previous manifest is gone, so are
+    /// its chunks.
     pub previous: Option<Version>,
-    /// It has all records that were committed before this time.
+    /// The manifest has all records that were committed before this time.
     pub(super) covers: Option<Timestamp>,
-    /// Whether it has all records that were asked for.
+    /// Whether the manifest has all records that were due for upload.
     pub(super) is_done: bool,
 }
 
-/// What [`Step::ReadManifest`] has found.
+/// The result of [`Step::ReadManifest`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredManifest {
-    /// The greatest version.
+    /// The highest manifest version in the store.
     pub newest: Version,
-    /// Whether that is corrupt.
+    /// Whether the manifest with the highest version is corrupt.
     pub is_corrupt: bool,
-    /// The greatest intact one, or else an empty one.
+    /// The intact manifest with the highest version, or an empty manifest if none is intact.
     pub manifest: Manifest,
 }
 
-/// What [`Step::StoreChunks`] has stored.
+/// The result of [`Step::StoreChunks`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredChunks {
-    /// Contiguous.
+    /// The stored chunks, which are contiguous.
     pub chunks: Vec<Entry>,
-    /// They have all batches below this offset.
+    /// The chunks have all batches below this offset.
     pub position: Offset,
-    /// Whether that is where the read was to end.
+    /// Whether `position` has reached the planned end of the read.
     pub is_at_end: bool,
-    /// From before the read.
+    /// The high watermark, sampled before the read.
     pub sample: Option<Sample>,
 }
 
-/// How a step has succeeded.
+/// The result of a successful step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// Of [`Step::ReadManifest`].
+    /// The result of [`Step::ReadManifest`].
     Manifest(Option<StoredManifest>),
-    /// Of [`Step::ReadPage`].
+    /// The result of [`Step::ReadPage`].
     Page(Page),
-    /// Of [`Step::StoreChunks`].
+    /// The result of [`Step::StoreChunks`].
     Chunks(StoredChunks),
-    /// Of [`Step::StorePage`] and [`Step::Merge`].
+    /// The result of [`Step::StorePage`] or [`Step::Merge`].
     Stored(Entry),
-    /// Of [`Step::Publish`].
+    /// The result of [`Step::Publish`].
     Published(Version),
 }
 
-/// How a step has failed.
+/// Why a step has failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// The log or its leader has changed, or the step has given way. The next one finds out what to do.
+    /// The log or its leader has changed, or the step was canceled for more urgent work. The next step is planned from
+    /// the new state.
     Overtaken,
     /// [`Publication::previous`] is missing.
     ManifestGone,
@@ -120,21 +122,21 @@ pub enum Failure {
     Other(String),
 }
 
-/// What the caller does at once, without a request.
+/// An action that the caller applies immediately, without a request to the store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// This is the greatest manifest now.
+    /// This manifest is now the newest in the store.
     Newest(Arc<Manifest>),
     /// The backup has made progress, and needs the tombstones and markers from this offset on.
     HoldRemoval(Offset),
-    /// The same without the progress.
+    /// Like [`Self::HoldRemoval`], but the backup has made no progress.
     LowerRemovalHold(Offset),
     /// The node's index should be written again.
     IndexChanged,
     /// The records from this offset on are uploaded again, because the store has lost some.
     Repairing(Offset),
-    /// The store has lost the evicted record with this offset.
+    /// The store has lost the record at this offset, which was already evicted from the log.
     Lost(Offset),
-    /// The log has lost records. The backup ends at this offset.
+    /// The log has lost records, so the backup is longer than the log. The backup ends at this offset.
     Longer(Offset),
 }

@@ -19,7 +19,7 @@ pub(crate) const SETTINGS: UploadSettings = UploadSettings {
     },
 };
 
-/// A leader and a store that does what it is asked.
+/// A partition leader with a mock store in which every request succeeds.
 pub(crate) struct Leader {
     pub(crate) upload: Upload,
     pub(crate) view: PartitionView,
@@ -58,14 +58,14 @@ impl Leader {
         }
     }
 
-    /// Of an empty partition whose store it has read.
+    /// Returns the leader of an empty partition, after it has read the store.
     pub(crate) fn idle() -> Self {
         let mut leader = Self::new();
         assert_eq!(leader.round(), "read");
         leader
     }
 
-    /// Of a tiered partition whose first `end` offsets are stored.
+    /// Returns the leader of a tiered partition whose first `end` offsets are stored.
     pub(crate) fn tiered(end: i64) -> Self {
         let mut leader = Self::idle();
         leader.view.tiering = TieringState::Active;
@@ -140,7 +140,7 @@ impl Leader {
         text
     }
 
-    /// The main steps of one check.
+    /// Runs one check, and returns the transcript of its steps on the main track.
     pub(crate) fn check(&mut self, is_round: bool) -> String {
         self.upload.observe(&self.view, is_round);
         let mut steps = Vec::new();
@@ -166,7 +166,7 @@ impl Leader {
         manifest.chunks.iter().map(|chunk| chunk.suffix).collect()
     }
 
-    /// The cleaner has run over the first `end` offsets, and left `left` of the log's.
+    /// Simulates a compaction of the first `end` offsets, after which the log has the size of `left` offsets.
     pub(crate) fn compact(&mut self, end: i64, left: u64) {
         let log = &mut self.view.log;
         (log.cleaned, log.bytes) = (Offset::new(end), left * OFFSET_BYTES);
@@ -367,7 +367,7 @@ fn a_store_that_lacks_evicted_records_stops_the_upload_until_they_are_trimmed() 
 #[test]
 fn a_new_generation_has_the_records_that_another_replica_may_have_evicted() {
     let mut leader = Leader::tiered(10);
-    // After an unclean election the log has other records from some offset after its start on.
+    // After an unclean election, the log diverges from the backup at some offset above the log start offset.
     leader.stored.as_mut().unwrap().manifest.chunks[0].last_epoch = LeaderEpoch::new(2);
     leader.view.log.start = Offset::new(2);
     leader.upload = Upload::new(SETTINGS, &leader.view);

@@ -1,11 +1,12 @@
 //! What the upload does differently for a tiered partition, whose manifest may have the only copy of records.
 //!
-//! Keeps I20: the manifest reaches the log's start, and only retention and DeleteRecords move its own start. It
-//! permits eviction only once its chunks have no record that compaction has removed from the log. A store that has
-//! lost evicted records stops the upload, so that they can be put back.
+//! Keeps I20: the manifest extends to the log start offset, and only retention and DeleteRecords advance the manifest's
+//! own start. The manifest permits eviction only once its chunks have no record that compaction has removed from the
+//! log. If the store has lost evicted records, the upload stops, so that an operator can put them back.
 //!
-//! Limit: a replica may have deleted records just before the topic got its store, without the others. If it becomes
-//! the leader before the manifest reaches its start, it takes these records for lost ones and asks for a trim.
+//! Limit: one replica may have deleted records just before the topic got its store, while the other replicas kept them.
+//! If that replica becomes the leader before the manifest extends to its log start offset, it reports these records as
+//! lost and recommends a trim.
 
 use chronik_types::Offset;
 
@@ -15,7 +16,8 @@ use crate::manifest::Manifest;
 use crate::object::Version;
 use crate::view::{PartitionView, TieringState};
 
-/// For a partition without a manifest. One with a store has had a manifest, unless it began at offset 0 since.
+/// Returns the first draft of a partition for which no manifest was found. An actively tiered partition must have had a
+/// manifest, unless it started at offset 0 after its topic got the store.
 pub(super) fn first_draft(view: &PartitionView) -> Draft {
     if view.tiering != TieringState::Active {
         return Draft::new(&view.log);
@@ -25,7 +27,8 @@ pub(super) fn first_draft(view: &PartitionView) -> Draft {
     draft
 }
 
-/// Refuses an earlier manifest in place of a corrupt one, unless it is known to have all evicted records.
+/// Rejects falling back from a corrupt manifest to an earlier one, unless the earlier manifest is known to have all
+/// evicted records.
 pub(super) fn check_fallback(
     view: &PartitionView,
     earlier: &Manifest,
@@ -49,8 +52,8 @@ fn remedy(log_start: Offset) -> String {
 }
 
 impl Upload {
-    /// Whether a deletion, the eviction or the topic's mark waits for a manifest. That is then stored at once, with
-    /// the chunks that are there.
+    /// Whether a deletion, the eviction or a change of the topic's tiering state is waiting for a manifest. If so, the
+    /// manifest is stored immediately, with the chunks uploaded so far.
     pub(super) fn is_awaited(&self, view: &PartitionView) -> bool {
         let draft = match &self.state {
             State::Drafting(draft) => draft,
@@ -72,7 +75,8 @@ impl Upload {
         }
     }
 
-    /// Whether a decision now would permit eviction, or begin or end the replacement that must come first.
+    /// Whether a decision now would permit eviction, or would begin or end the chunk replacement that must precede
+    /// eviction.
     fn can_progress_to_tiering(&self, view: &PartitionView) -> bool {
         match &self.replacement {
             Some(replacement) => replacement.is_complete(),
@@ -80,7 +84,8 @@ impl Upload {
         }
     }
 
-    /// Applies the topic's mark, DeleteRecords and retention to the draft. Retention may need a page first.
+    /// Applies the topic's tiering state, DeleteRecords and retention to the draft. Returns a step if retention needs
+    /// to read a page first.
     pub(super) fn follow_tiering(&mut self, view: &PartitionView) -> Result<Option<Step>, String> {
         let draft = self.state.draft_mut();
         let log = &view.log;
@@ -113,7 +118,8 @@ impl Upload {
         if let (Some(entry), None) = (first, &self.first_page) {
             return Ok(Some(Step::ReadPage(*entry)));
         }
-        // Chunks from before a compaction are larger than the records that count.
+        // `retention.bytes` applies only once eviction is permitted, because until then the chunks may include records
+        // that compaction has removed.
         let bytes = (view.retention_bytes).filter(|_| draft.manifest().may_have_evicted);
         let retention = Retention {
             expired_before: view.expired_before(),

@@ -1,17 +1,21 @@
 //! Checks a leader's response against the follower's log, before it changes that log.
 //!
-//! Frames between nodes have checksums, unless one node is of release 0.6.0 or older. These rules do not depend on them:
+//! Frames between nodes have checksums, unless one node runs release 0.6.0 or older. These rules do not depend on
+//! checksums:
 //!
 //! | the response | is |
 //! |---|---|
 //! | has a log start offset beyond the first batch that it carries | refused: the leader has just read that batch |
-//! | has none, and a log start offset beyond the follower's log | ignored: if it is true, OFFSET_OUT_OF_RANGE follows |
+//! | has no batch, and a log start offset beyond the follower's log | ignored: if that offset is correct,
+//! OFFSET_OUT_OF_RANGE follows |
 //! | is OFFSET_OUT_OF_RANGE, and would delete the whole log | applied once the leader has repeated it |
-//! | leaves a gap in a log that was never compacted, or a large one beyond the high watermark | applied once the leader has repeated it |
+//! | leaves a gap in a log that was never compacted, or a large gap beyond the high watermark | applied once the leader
+//! has repeated it |
 //!
-//! An import leaves gaps too, and no replica records that, so a gap cannot be refused for good. The leader verifies its
-//! log for the first read of a stream, and a flipped bit does not repeat. Absent: a wrong log start offset or high watermark
-//! that lies within the follower's log, which only a checksum shows.
+//! A gap cannot be rejected permanently, because an import also leaves gaps and no replica records that a log was
+//! imported. A repeated response is trusted because the leader verifies its log on the first read of a stream, and a
+//! bit flip in transit does not recur. Absent: detecting a wrong log start offset or high watermark that lies within
+//! the follower's log, which takes a checksum.
 
 use std::ops::Range;
 
@@ -19,39 +23,40 @@ use chronik_types::{ErrorCode, Offset};
 
 use super::FetchAnswer;
 
-/// Compaction leaves no gap beyond the high watermark, and an import few of this size, so their repetition costs little.
+/// A gap of this size beyond the high watermark always needs confirmation. That costs little, because compaction leaves
+/// no gap there and an import leaves few this large.
 const LARGE_GAP: i64 = 1 << 16;
 
-/// What the headers of a response's batches show.
+/// A summary of the batch headers in a response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FetchedBatches {
     /// The offset after the first batch.
     pub first_end: Offset,
-    /// The most offsets in a row that no batch has, from the follower's log end offset on.
+    /// The longest range of offsets that no batch covers, from the follower's log end offset on.
     pub gap: Option<Range<Offset>>,
-    /// Whether the log is compacted, or was.
+    /// Whether the log is or ever was compacted.
     pub is_compacted: bool,
 }
 
 /// What the follower does with a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Checked {
-    /// Applies this.
+    /// The follower applies this response.
     Apply(FetchAnswer),
-    /// Applies nothing, and continues its stream.
+    /// The follower applies nothing, and continues its stream.
     Ignore,
-    /// Begins a new stream, in which the leader can repeat the response.
+    /// The follower begins a new stream, in which the leader can confirm the response by repeating it.
     Confirm,
-    /// Logs the reason, and begins a new stream.
+    /// The follower logs the reason, and begins a new stream.
     Refuse(&'static str),
 }
 
-/// The responses that wait for their repetition, in one leader epoch.
+/// The suspicious responses of one leader epoch that the leader has yet to confirm.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ResponseCheck {
     unconfirmed_start: Option<Offset>,
     unconfirmed_gap: Option<Range<Offset>>,
-    /// The leader has confirmed a gap, so its log was imported, and further ones are expected.
+    /// Whether the leader has confirmed a gap. If so, its log was imported, and further gaps are expected.
     has_gaps: bool,
 }
 
@@ -65,7 +70,8 @@ impl ResponseCheck {
     ) -> Checked {
         let log_start = answer.log_start.unwrap_or(Offset::ZERO);
         if answer.error == ErrorCode::OffsetOutOfRange && log_start > log_end {
-            // The start may have advanced between the two. The lower one is true in any case.
+            // The log start offset may have advanced between the two responses. The lower of the two is safe in any
+            // case.
             return match self.unconfirmed_start.take() {
                 Some(earlier) if earlier > log_end => Checked::Apply(FetchAnswer {
                     log_start: Some(log_start.min(earlier)),

@@ -12,7 +12,7 @@ fn epoch(epoch: i32) -> LeaderEpoch {
 
 const NOW: Instant = Instant::from_nanos(5);
 
-/// The log of a follower: where it starts, the epochs with their starts, where it ends.
+/// A follower's log: its log start offset, its epochs with their start offsets, and its log end offset.
 struct Log(i64, &'static [(i32, i64)], i64);
 
 impl Log {
@@ -36,7 +36,7 @@ impl Log {
         })
     }
 
-    /// Fetches as `follower` would, and answers.
+    /// Lets `follower` fetch with this log, passes it the response, and returns the effect.
     fn answer(&self, follower: &mut Follower, answer: &FetchAnswer) -> FollowerEffect {
         self.with(|log| {
             let asked = follower.next_fetch(NOW, log).unwrap();
@@ -137,7 +137,7 @@ fn a_diverging_log_is_cut_where_both_end_the_common_epoch() {
         log.answer(&mut Follower::new(epoch(9), None, at(known)), &answer)
     };
     let log = || Log(0, &[(1, 0), (3, 10)], 20);
-    // The leader's epoch 3 ends earlier, and so does its epoch 1.
+    // Epoch 3, and then epoch 1, ends earlier in the leader's log.
     assert_eq!(
         cut(log(), 0, diverging(3, 15)),
         FollowerEffect::TruncateTo(at(15))
@@ -146,17 +146,17 @@ fn a_diverging_log_is_cut_where_both_end_the_common_epoch() {
         cut(log(), 0, diverging(1, 8)),
         FollowerEffect::TruncateTo(at(8))
     );
-    // Ours ends earlier.
+    // Epoch 1 ends earlier in the follower's log.
     assert_eq!(
         cut(log(), 0, diverging(1, 14)),
         FollowerEffect::TruncateTo(at(10))
     );
-    // Epoch 2 is not known here: the largest smaller one ends at 10.
+    // The follower's log lacks epoch 2. The next smaller epoch ends at 10.
     assert_eq!(
         cut(log(), 0, diverging(2, 14)),
         FollowerEffect::TruncateTo(at(10))
     );
-    // All of the log is another one.
+    // The logs diverge below the follower's log start offset.
     let late = Log(10, &[(3, 10)], 20);
     assert_eq!(
         cut(late, 0, diverging(1, 8)),
@@ -188,7 +188,7 @@ fn committed_data_is_cut_only_after_an_unclean_election() {
 #[test]
 fn a_log_outside_the_leaders_starts_anew_where_the_leader_does() {
     let out_of_range = |log: Log, leader_start| {
-        // Only what is committed was deleted.
+        // The high watermark is at the log start offset, because only committed records are deleted.
         let mut follower = Follower::new(epoch(9), None, at(log.0));
         let answer = FetchAnswer {
             log_start: leader_start,

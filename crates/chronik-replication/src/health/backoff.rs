@@ -1,10 +1,10 @@
-//! A time that doubles whenever it is needed again soon.
+//! A duration that doubles each time it begins again soon after it ended.
 
 use std::time::Duration;
 
 use chronik_types::Instant;
 
-/// Its length is zero until it first begins.
+/// An exponential backoff. Its length is zero until it first begins.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     length: Duration,
@@ -14,7 +14,8 @@ pub(super) struct Backoff {
 impl Backoff {
     const FACTOR_MAX: u32 = 64;
 
-    /// The length is `min` again once the longest length has passed since the last end.
+    /// Begins a backoff twice as long as the last. The length resets to `min` if the maximum length has passed since
+    /// the last backoff ended.
     pub(super) fn begin(&mut self, now: Instant, min: Duration) {
         let max = min * Self::FACTOR_MAX;
         let is_relapse = self.ended_at.is_some_and(|at| now.since(at) < max);

@@ -4,33 +4,34 @@
 //! healthy ── a failure, or 8 times the peers' latency in three quarters of the samples ──► faulty
 //! faulty ─── no failure, and below 4 times their latency, for three seconds ─────────────► healthy
 //! ```
-//! Its own low samples are compared with the peers' high ones, so disks that slow down together never differ.
-//! Absent: measuring, and whether the node steps aside.
+//! A low percentile of this disk's samples is compared with a high percentile of the peers' samples, so that disks that
+//! slow down together are never faulty. Absent: measuring, and whether the node steps aside.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use chronik_types::{DiskFault, Instant};
 
-/// Samples that are compared: six seconds.
+/// The number of samples that are compared, which covers six seconds.
 const SAMPLES: usize = 12;
-/// Shorter latencies are no fault, whatever the peers have. Consumers load only their leader's disk, so reads get more.
+/// Latencies below these are never a fault, whatever the peers measure. The limit for reads is higher, because
+/// consumers load only the leader's disk.
 const HARMLESS: DiskLatency = DiskLatency {
     sync: Duration::from_millis(100),
     read: Duration::from_secs(1),
 };
-/// The longest latency that a catch-up explains.
+/// The highest latency that is attributed to replicating a backlog instead of to a fault.
 const CATCH_UP_MAX: Duration = Duration::from_millis(1800);
 const FACTOR: u32 = 8;
-/// A fault lasts for this long after it last showed, so that its report reaches the controller.
+/// A fault persists for this long after it was last observed, so that its report reaches the controller.
 const LINGER: Duration = Duration::from_secs(3);
 
-/// How long a disk takes.
+/// The latencies of a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskLatency {
-    /// For a write and its sync.
+    /// The latency of a write and its sync.
     pub sync: Duration,
-    /// For a read.
+    /// The latency of a read.
     pub read: Duration,
 }
 
@@ -38,9 +39,9 @@ pub struct DiskLatency {
 #[derive(Debug, Default)]
 pub struct DiskMonitor {
     samples: VecDeque<DiskLatency>,
-    /// With the time at which it last showed.
+    /// The current fault, and when it was last observed.
     fault: Option<(DiskFault, Instant)>,
-    /// For how many more samples a catch-up explains slowness.
+    /// The number of further samples in which slowness is attributed to replicating a backlog.
     excused_samples: usize,
 }
 
@@ -57,17 +58,18 @@ impl DiskMonitor {
         self.excused_samples = self.excused_samples.saturating_sub(1);
     }
 
-    /// The node replicates a backlog, which loads its disk more than those of its peers.
+    /// Notes that the node is replicating a backlog, which loads its disk more than its peers' disks.
     pub const fn note_catch_up(&mut self) {
         self.excused_samples = SAMPLES / 2;
     }
 
-    /// What is wrong now.
+    /// The disk's current fault, if any.
     pub fn fault(&self) -> Option<DiskFault> {
         self.fault.map(|(fault, _)| fault)
     }
 
-    /// What the peers compare their disks with; `None` just after the start.
+    /// The latency that the peers compare their disks with. Returns `None` just after startup, until there are enough
+    /// samples.
     pub fn reported(&self) -> Option<DiskLatency> {
         (self.samples.len() == SAMPLES).then(|| ranked(self.samples.iter(), SAMPLES * 3 / 4))
     }
@@ -77,12 +79,14 @@ impl DiskMonitor {
         self.slowness(&[DiskLatency::default()]).is_some()
     }
 
-    /// Called after each sample, with a failure since the last call, and with what the peers report if they are needed.
+    /// Updates the fault after each sample. `failure` is any disk failure since the last call. `peers` has the peers'
+    /// reported latencies if [`Self::needs_peers`] is true.
     pub fn update(&mut self, now: Instant, failure: Option<DiskFault>, peers: &[DiskLatency]) {
         self.fault
             .take_if(|(_, seen_at)| now.since(*seen_at) >= LINGER);
         let seen = failure.or_else(|| self.slowness(peers));
-        // Two causes that take turns do not change the metadata at every sample.
+        // A known fault is kept until it expires, so that two alternating faults do not change the metadata at every
+        // sample.
         if let Some(fault) = seen.filter(|fault| self.fault().is_none_or(|known| known == *fault)) {
             self.fault = Some((fault, now));
         }
@@ -102,7 +106,8 @@ impl DiskMonitor {
         {
             return None;
         }
-        // The slowest peer counts, because the replicas of a busy topic are slow together. Among many, one may be sick too.
+        // Compare with the slowest peer, because the replicas of a busy topic are slow together. With four or more
+        // peers use the second slowest, because one of them may be faulty too.
         let peer = ranked(
             peers.iter(),
             peers.len() - 1 - usize::from(peers.len() >= 4),
@@ -117,7 +122,7 @@ impl DiskMonitor {
     }
 }
 
-/// The latencies with `rank` shorter ones before them.
+/// Returns the sync latency and the read latency at index `rank` in ascending order.
 fn ranked<'a>(latencies: impl Iterator<Item = &'a DiskLatency>, rank: usize) -> DiskLatency {
     let (mut syncs, mut reads): (Vec<_>, Vec<_>) = latencies
         .map(|latency| (latency.sync, latency.read))

@@ -1,11 +1,11 @@
-//! What happened to one broker, within one broker epoch.
+//! The health history of one broker, within one broker epoch.
 //!
 //! ```text
 //! serving ── steps aside ──► on trial ── its fault shows without leaderships, or 40 s pass ──► on probation
-//!    ▲                          │ another node stalls in its place                                 │
-//!    ├──── held: stays for ◄────┘                                                                  │
-//!    │     a growing time                                                                          │
-//!    └──────────── no fault for the whole probation, or a worse fault needs its place ◄────────────┘
+//!    ▲                          │ another node stalls instead                                      │
+//!    ├──── held: must not  ◄────┘                                                                  │
+//!    │     step aside for a growing time                                                           │
+//!    └──────────── no fault for the whole probation, or a broker with a worse fault replaces it ◄──┘
 //! ```
 
 use std::collections::VecDeque;
@@ -17,27 +17,30 @@ use chronik_variants::BrokenVariant;
 use super::backoff::Backoff;
 use super::{Aside, BrokerState};
 
-/// After a broker was fenced, or this node had no controller, reports about that time arrive for this long.
+/// After a broker was fenced, or this node had no controller, health reports that cover that period keep arriving for
+/// this long.
 pub(super) const SETTLING: Duration = Duration::from_secs(6);
 const PROBATION_MIN: Duration = Duration::from_secs(10);
-/// A broker that drops out this often within [`FLAPPING_SPAN`] is flapping.
+/// A broker that stops serving this many times within [`FLAPPING_SPAN`] is flapping.
 const FLAPS: usize = 3;
 const FLAPPING_SPAN: Duration = Duration::from_secs(180);
 /// A broker that is fenced and unfenced within this time after its probation is flapping too.
 const RELAPSE_SPAN: Duration = Duration::from_secs(30);
-/// A first probation is shorter than the pauses of many intermittent faults, so leaderships stay away for longer.
+/// For this long after a broker has stepped aside, leaderships do not return to it. The first probation alone is
+/// shorter than the pauses of many intermittent faults.
 const ASIDE_SPAN: Duration = Duration::from_secs(30);
-/// For this long after a broker has stepped aside, a new stall elsewhere may come from the load that it had.
+/// For this long after a broker has stepped aside, a new stall on another node may be caused by the load that moved
+/// there.
 const TRIAL: Duration = Duration::from_secs(40);
-/// A fault that still shows this long after the leaderships have left does not come from their load.
+/// If a fault persists this long after the broker's leaderships have moved away, their load is not its cause.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(10);
-/// How long a broker stays after its move was first undone.
+/// How long a broker is kept from stepping aside after its move was undone for the first time.
 const HOLD_MIN: Duration = Duration::from_secs(300);
 
-/// The state of a move that may only have moved the load.
+/// The state of a recent leadership move, which may have only shifted the load to another broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Trial {
-    /// The fault still shows, perhaps only in the last seconds' samples.
+    /// The fault is still reported, perhaps only because of the samples of the last seconds.
     Pending,
     FaultHasEnded,
 }
@@ -46,32 +49,34 @@ pub(super) enum Trial {
 pub(super) struct History {
     pub(super) state: BrokerState,
     pub(super) inactive_at: Option<Instant>,
-    /// When it last registered, was fenced or unfenced, or was dead. The nodes notice that at different times.
+    /// When the broker last registered, was fenced or unfenced, or was dead. The nodes notice such a change at
+    /// different times.
     pub(super) changed_at: Instant,
-    /// When it last registered or was dead.
+    /// When the broker last registered or was dead.
     pub(super) absent_at: Instant,
-    /// When it stepped aside for slow replication, if one of its links has been narrow since its return.
+    /// When the broker stepped aside for slow replication. It stays set after the broker's return while one of its
+    /// links has low bandwidth.
     pub(super) narrow_since: Option<Instant>,
-    /// When its stall was last put down to its load.
+    /// When the broker's stall was last attributed to its load.
     pub(super) overloaded_at: Option<Instant>,
-    /// When that began, unless it has been free of it for a minute.
+    /// When the current overload began. A minute without overload ends it.
     overloaded_since: Option<Instant>,
     pub(super) undone_at: Option<Instant>,
-    /// The leaders that it has held up since it last served.
+    /// The leaders whose commits the broker has delayed since it last served.
     pub(super) held_up: Holdups,
     stepped_aside_at: Option<Instant>,
     on_trial_since: Option<Instant>,
-    /// When it last had a fault, or otherwise could not show that it works.
+    /// When the broker last had a fault, or could not prove that it is healthy.
     suspected_at: Instant,
-    /// When it last had a fault that no load causes.
+    /// When the broker last had a fault that load cannot cause.
     failed_at: Option<Instant>,
-    /// The last times that it stopped serving, newest first.
+    /// The last times that the broker stopped serving, newest first.
     dropouts: VecDeque<Instant>,
     probation: Backoff,
     hold: Backoff,
 }
 
-/// Whether something has happened less than `span` ago.
+/// Whether `at` is less than `span` ago.
 pub(super) fn is_recent(at: Option<Instant>, now: Instant, span: Duration) -> bool {
     at.is_some_and(|at| now.since(at) < span)
 }
@@ -109,7 +114,8 @@ impl History {
         self.suspected_at = now;
         let is_slow = aside.cause == Some(AsideCause::SlowReplication);
         self.narrow_since = is_slow.then_some(now);
-        // A link that the probes pass shows its limit only under a leader's traffic, so waiting would tell nothing.
+        // A slow link on which probes succeed reveals its limit only under a leader's traffic, so waiting without
+        // leaderships would prove nothing.
         self.stepped_aside_at = aside.cause.filter(|_| !is_slow).map(|_| now);
         let may_be_load = has_served
             && aside.cause != Some(AsideCause::Flapping)
@@ -117,7 +123,7 @@ impl History {
         self.on_trial_since = may_be_load.then_some(now);
     }
 
-    /// The broker has a fault now. `is_failure` is set for one that no load causes.
+    /// Records that the broker has a fault now. `is_failure` is set for a fault that load cannot cause.
     pub(super) fn suspect(&mut self, now: Instant, is_failure: bool) {
         self.suspected_at = now;
         if is_failure {
@@ -127,7 +133,7 @@ impl History {
             .take_if(|since| is_failure || now.since(*since) >= CONFIRMED_AFTER);
     }
 
-    /// What is known about its move, if that is recent but at least `earliest` ago.
+    /// Returns the state of the broker's trial, if it stepped aside at least `earliest` and less than [`TRIAL`] ago.
     pub(super) fn trial(&self, now: Instant, earliest: Duration) -> Option<Trial> {
         let age = now.since(self.on_trial_since?);
         let trial = if self.suspected_at < now {
@@ -138,7 +144,8 @@ impl History {
         (earliest..TRIAL).contains(&age).then_some(trial)
     }
 
-    /// Its stepping aside has only moved the stall, so it returns and does not count as unstable.
+    /// Undoes a move that has only shifted the stall to another node. The broker returns to service and does not count
+    /// as unstable.
     pub(super) fn undo(&mut self, now: Instant) {
         self.hold.begin(now, HOLD_MIN);
         self.hold.end(now + self.hold.length());
@@ -149,8 +156,8 @@ impl History {
         self.dropouts.clear();
     }
 
-    /// The stall has stayed where it went, so it did not come from this broker's load. Only a first hold ends: a load
-    /// that cannot be given back would otherwise move for ever.
+    /// Ends the hold, because the stall has stayed on the other node and so was not caused by this broker's load. Only
+    /// a first hold ends early, because a load that cannot be moved back would otherwise keep moving for ever.
     pub(super) fn release(&mut self) {
         self.undone_at.take_if(|_| self.hold.length() == HOLD_MIN);
     }
@@ -165,13 +172,14 @@ impl History {
         }
     }
 
-    /// Whether its stall was put down to its load for so long that a move is worth trying.
+    /// Whether the broker's stall has been attributed to its load for so long that moving its leaderships is worth
+    /// trying.
     pub(super) fn is_long_overloaded(&self, now: Instant) -> bool {
         is_recent(self.overloaded_at, now, Duration::from_secs(60))
             && !is_recent(self.overloaded_since, now, HOLD_MIN)
     }
 
-    /// Whether it stays unless something fails outright.
+    /// Whether the broker must not step aside, because a move was recently undone. An outright failure ends the hold.
     pub(super) fn is_held(&self, now: Instant) -> bool {
         is_recent(self.undone_at, now, self.hold.length()) && self.failed_at < self.undone_at
     }
@@ -181,7 +189,8 @@ impl History {
             && !BrokenVariant::NoProbation.is_active()
     }
 
-    /// Whether it was fenced and unfenced since a recent probation. A broker that stops comes back in a new epoch instead.
+    /// Whether the broker was fenced and unfenced since a recent probation. A restart does not count, because it begins
+    /// a new broker epoch.
     fn has_relapsed(&self, now: Instant) -> bool {
         let since_return = self.probation.ended_at().map(|at| now.since(at));
         self.state.is_active
@@ -189,7 +198,7 @@ impl History {
                 .is_some_and(|span| span < RELAPSE_SPAN && self.has_dropped_out(1, now, span))
     }
 
-    /// Why the broker is to be aside although it has no fault now.
+    /// Why the broker should be aside although it has no fault now: it is on probation, or flapping.
     pub(super) fn remaining_cause(&self, now: Instant) -> Aside {
         let is_on_probation = now.since(self.suspected_at) < self.probation.length()
             && !self.is_held(now)
@@ -205,8 +214,9 @@ impl History {
         }
     }
 
-    /// Whether it has dropped out within `span`, and not for the first time, has just stepped aside, or still has the
-    /// narrow link for which it did.
+    /// Whether the broker is likely to drop out again. That is so if it still has the slow link for which it stepped
+    /// aside. It is also so if it stopped serving within `span`, and either had done so before or has just stepped
+    /// aside.
     pub(super) fn is_relapsing(&self, now: Instant, span: Duration) -> bool {
         let was_aside = is_recent(self.stepped_aside_at, now, ASIDE_SPAN);
         self.narrow_since.is_some()

@@ -1,4 +1,4 @@
-//! Finds the leaders that a node holds up as their follower. It stays in the ISRs of the others.
+//! Finds the leaders whose commits a node delays as their follower. The node stays in the ISRs of all other leaders.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,8 @@ use super::{Aside, ClusterView, Waits, Window};
 
 const WINDOWS: [fn(Waits) -> Window; 2] = [|waits| waits.recent, |waits| waits.minute];
 
-/// The leaders whose commits wait for `node`, or would. It is among them unless it does harm only as a follower.
+/// The leaders whose commits wait, or would wait, for `node`. The set includes `node` itself, unless it causes delays
+/// only as a follower.
 fn held_up_leaders(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTreeSet<NodeId> {
     let others = || {
         cluster
@@ -22,7 +23,7 @@ fn held_up_leaders(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTreeSe
     };
     let links = |other| [cluster.waits(node, other), cluster.waits(other, node)];
     let has_failed = |other| links(other).iter().any(|link| link.has_failed());
-    // Without metadata it would not follow a new leader.
+    // A node that cannot reach the controller gets no metadata, so it would not follow a new leader.
     let is_cut_off = cluster.controller.is_some_and(has_failed);
     let is_in_links = aside.disk_fault.is_none()
         && matches!(
@@ -52,8 +53,9 @@ fn held_up_leaders(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTreeSe
     leaders
 }
 
-/// Adds to `holdups`, which has the leaders that `node` has held up since it stepped aside. Failed probes alone do not show
-/// that replication has stopped, because its connection may still work. Once it has, it counts until the link recovers.
+/// Updates `holdups`, the leaders that `node` has delayed since it stepped aside. Failed probes alone do not prove that
+/// replication has stopped, because the replication connection may still work. Once replication has stopped, it counts
+/// as stopped until the link recovers.
 pub(super) fn update(cluster: &ClusterView, node: NodeId, aside: Aside, holdups: &mut Holdups) {
     for leader in held_up_leaders(cluster, node, aside) {
         holdups.entry(leader).or_insert(Holdup::Slow);
@@ -78,7 +80,7 @@ pub(super) fn update(cluster: &ClusterView, node: NodeId, aside: Aside, holdups:
     }
 }
 
-/// The peers with which `node` has a stall, or waits that are nearly as long.
+/// The peers whose link with `node` is stalled, or has waits nearly as long as the longest stall.
 pub(super) fn waiting_peers(cluster: &ClusterView, node: NodeId) -> BTreeSet<NodeId> {
     let others = || {
         cluster

@@ -1,16 +1,17 @@
-//! Decides how a node that is cut off makes one client ask another node.
+//! Decides how a node that is cut off from the cluster steers a client to another node.
 //!
-//! The node cannot tell whether it was replaced or is the last survivor, so it serves whatever it can, and never gives an
-//! answer that it knows to be false. A client that only waits gets a retriable error. It would ask this node again for the
-//! leader or the coordinator, so its connection is closed at that lookup, and it connects to another node. The Java client
-//! would be back before it asks again, so its error comes with a throttle time, during which it asks another node.
+//! The node cannot know whether it was replaced or is the last survivor, so it serves what it can, and never sends a
+//! response that it knows to be false. A client that makes no progress gets a retriable error. The client would then
+//! look up the leader or the coordinator on this same node, so its connection is closed at that lookup, and it connects
+//! to another node. The Java client would reconnect to this node before repeating the lookup, so its error carries a
+//! throttle time, during which it sends the lookup to another node.
 //!
 //! | the client | gets |
 //! |---|---|
 //! | writes with `acks=all` to a partition that does not commit | NOT_LEADER_OR_FOLLOWER |
-//! | writes to one with fewer acks | the same every 3 s |
-//! | has read all that there is | the same, at intervals that double |
-//! | sends a group's heartbeats | NOT_COORDINATOR, at such intervals |
+//! | writes to such a partition with fewer acks | NOT_LEADER_OR_FOLLOWER every 3 s |
+//! | has read all available records | NOT_LEADER_OR_FOLLOWER, at doubling intervals |
+//! | sends a group's heartbeats | NOT_COORDINATOR, at doubling intervals |
 //! | needs the controller | an error after 3 s |
 
 use std::collections::BTreeMap;
@@ -21,30 +22,30 @@ use chronik_types::Instant;
 
 use crate::Acks;
 
-/// How long a client waits here before it is first turned away.
+/// How long a client waits on this node before it gets its first error.
 pub const PATIENCE: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
-/// The least time that a connection lasts, and that a request waits for the controller.
+/// The minimum age of a connection before it is closed, and the minimum time that a request waits for the controller.
 const CONNECTION_MIN: Duration = Duration::from_secs(3);
 /// Long enough for librdkafka to give up a Metadata request, which it retries twice on new connections.
 const RETRIES: Duration = Duration::from_millis(1500);
 /// Longer than the Java client backs off between two Metadata requests.
 const THROTTLE: Duration = Duration::from_secs(2);
-/// For a library that backs off, this time with closed connections alternates with the same time without. librdkafka
-/// resets its backoff after 10 s.
+/// For a library that backs off, periods with and without closing its connections alternate, each of this length.
+/// librdkafka resets its backoff after 10 s.
 const ROUND: Duration = Duration::from_secs(12);
 
 /// How a client library reacts to errors and closed connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Library {
-    /// It tries another node only when it has no connection left. Once all have failed, it reports an error on which kcat
-    /// exits. It also reconnects ever more slowly.
+    /// Whether the library tries another node only when it has no connection left. Once all its connections have
+    /// failed, it reports an error that makes kcat exit. It also reconnects with a growing backoff.
     needs_connection: bool,
-    /// It sends no lookup to a node that throttles it.
+    /// Whether the library avoids sending lookups to a node that throttles it.
     avoids_throttle: bool,
 }
 
-/// By a part of the software name in ApiVersions.
+/// The known libraries, each with a substring of its software name in ApiVersions.
 const LIBRARIES: [(&str, Library); 3] = [
     (
         "apache-kafka-java",
@@ -79,20 +80,20 @@ impl Library {
 /// What the node knows while it is cut off.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CutOff {
-    /// When that began.
+    /// When the node became cut off.
     pub since: Instant,
-    /// What its probes show.
+    /// The state of the other nodes, according to this node's probes.
     pub others: Others,
 }
 
 /// The other nodes, as a node that is cut off sees them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Others {
-    /// Most refuse connections, as they do when their processes have ended, and none is silent.
+    /// Most nodes refuse connections, which means that their processes have ended, and no node is unresponsive.
     Down,
-    /// None responds, or the probes do not show why this node is cut off.
+    /// No node responds, or the probes do not show why this node is cut off.
     Silent,
-    /// Some respond, and are probably cut off too. The rest are silent.
+    /// Some nodes respond, and are probably cut off too. The rest are unresponsive.
     SomeRespond,
 }
 
@@ -113,17 +114,17 @@ impl RecentCloses {
     }
 }
 
-/// Why a client should ask another node, in ascending order of urgency.
+/// Why a client should switch to another node, in ascending order of urgency.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Need {
     None,
-    /// It makes no progress.
+    /// The client makes no progress.
     Waits,
-    /// Its writes are acknowledged, and may be lost.
+    /// The client's writes are acknowledged, but may be lost.
     LosesWrites,
 }
 
-/// One connection, during one time in which its node is cut off.
+/// The steering state of one connection, for one period in which its node is cut off.
 #[derive(Debug)]
 pub struct Steering {
     cut_off_since: Instant,
@@ -132,12 +133,12 @@ pub struct Steering {
     need: Need,
     fetches: Intervals,
     heartbeats: Intervals,
-    /// Since when it has written with few acks to a partition that does not commit.
+    /// Since when the client has written with `acks=0` or `acks=1` to a partition that does not commit.
     unserved_since: Option<Instant>,
     /// When a fetch last had records.
     read_at: Option<Instant>,
     written_at: Option<Instant>,
-    /// Whether a write or a fetch was turned away since the last call of [`Self::take_throttle`].
+    /// Whether a write or a fetch was rejected since the last call of [`Self::take_throttle`].
     has_new_error: bool,
     throttled_at: Option<Instant>,
 }
@@ -150,7 +151,8 @@ struct Intervals {
 }
 
 impl Intervals {
-    /// Never true at the first call, nor twice in a row: a client that comes back is served before it is turned away again.
+    /// Whether the current interval has elapsed. It is never true at the first call or twice in a row, so that a
+    /// returning client is served before it is rejected again.
     fn is_due(&mut self, now: Instant) -> bool {
         let interval = (PATIENCE * (1 << self.count.min(8))).min(INTERVAL_MAX);
         let is_due = now >= *self.next.get_or_insert(now + interval);
@@ -163,7 +165,7 @@ impl Intervals {
 }
 
 impl Steering {
-    /// For a connection that was opened at `opened_at`.
+    /// Creates the state of a connection that was opened at `opened_at`.
     #[must_use]
     pub fn new(cut_off: CutOff, library: Library, opened_at: Instant) -> Self {
         Self {
@@ -181,13 +183,13 @@ impl Steering {
         }
     }
 
-    /// Whether it is from an earlier time in which the node was cut off.
+    /// Whether this state belongs to an earlier period in which the node was cut off.
     #[must_use]
     pub fn is_outdated(&self, cut_off: CutOff) -> bool {
         self.cut_off_since != cut_off.since
     }
 
-    /// A write goes to a partition that does not commit. Returns whether it is to fail.
+    /// Called for a write to a partition that does not commit. Returns whether the write must fail.
     pub fn on_stalled_write(&mut self, now: Instant, acks: Acks) -> bool {
         if acks != Acks::All {
             return self.on_unreplicated_write(now);
@@ -196,7 +198,7 @@ impl Steering {
         true
     }
 
-    /// Returns whether the replicated partitions of the fetch are to fail.
+    /// Returns whether the fetch must fail for its replicated partitions.
     pub fn on_fetch(&mut self, now: Instant, has_records: bool) -> bool {
         if has_records {
             self.fetches.next = None;
@@ -210,25 +212,27 @@ impl Steering {
         is_due
     }
 
-    /// Returns whether the group's heartbeat is to fail.
+    /// Returns whether the group's heartbeat must fail.
     pub fn on_heartbeat(&mut self, now: Instant) -> bool {
         self.heartbeats.is_due(now)
     }
 
-    /// A request has waited for the controller since `began`. Returns whether it is to fail.
+    /// Returns whether a request that has waited for the controller since `began` must fail.
     #[must_use]
     pub fn is_stranded(&self, now: Instant, began: Instant) -> bool {
         now.since(began.max(self.cut_off_since)) >= CONNECTION_MIN
     }
 
-    /// A write goes to a partition that still commits.
+    /// Called for a write to a partition that still commits.
     pub const fn on_served_write(&mut self, now: Instant) {
         self.written_at = Some(now);
     }
 
-    /// The client asks where to go. Returns whether to close the connection instead of responding.
+    /// Called when the client looks up a leader or a coordinator. Returns whether to close the connection instead of
+    /// responding.
     ///
-    /// Clients ask after an error, which may have come on another connection or from another node that is cut off.
+    /// Clients do a lookup after an error, which may have arrived on another connection or from another node that is
+    /// cut off.
     pub fn on_lookup(
         &mut self,
         now: Instant,
@@ -249,14 +253,16 @@ impl Steering {
             closes.add(client, now);
             return true;
         }
-        // If its retries were served, two nodes that are cut off would keep such a library between them.
+        // Also close the connections of the library's retries. Otherwise it would alternate between two nodes that are
+        // both cut off.
         !is_spared
             && self.library.needs_connection
             && cut_off.others == Others::SomeRespond
             && closes.has(client, now)
     }
 
-    /// The throttle time of a Produce or Fetch response. It leaves time for the partitions that this node still serves.
+    /// Returns the throttle time for a Produce or Fetch response. Throttles are spaced out, so that the client can use
+    /// the partitions that this node still serves.
     pub fn take_throttle(&mut self, now: Instant) -> Duration {
         let is_due = self
             .throttled_at

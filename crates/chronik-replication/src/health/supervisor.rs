@@ -1,8 +1,8 @@
 //! Turns verdicts into the set of brokers that are aside, and undoes a move that has not helped.
 //!
-//! The places in the minority go to the worst faults, whichever came first: to the culprits of the verdict, then to
-//! slow disks, and then to brokers on probation. Every node runs a supervisor and follows the metadata with it, so a
-//! new controller knows the histories.
+//! Only a minority may be aside, and the worst faults have priority regardless of which came first: the culprits of the
+//! verdict, then slow disks, and then brokers on probation. Every node runs a supervisor and feeds it the metadata, so
+//! that a new controller already knows the brokers' histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,13 +15,15 @@ use super::verdict::{Severity, Verdict};
 use super::waits::WAITING_MS;
 use super::{Aside, Assessment, BrokerState, ClusterView, holdups};
 
-/// A link is narrow while its size delays a probe by this much, as it does below 3 Mbit/s or with packet loss.
+/// A link counts as narrow (of low bandwidth) while a probe's size delays the probe by this much, as happens below 3
+/// Mbit/s or with packet loss.
 const NARROW_MS: u16 = 25;
-/// A narrow link may suffice once the traffic has changed, so leaderships stay away for no longer.
+/// The longest time that a narrow link keeps leaderships off a broker, because the link may suffice once the traffic
+/// has changed.
 const NARROW_SPAN: Duration = Duration::from_secs(3600);
-/// The time that the leaderships get to return after a move was undone. No other move is made meanwhile.
+/// The time allowed for leaderships to return after a move was undone. No other move is made meanwhile.
 const UNDO_SPAN: Duration = Duration::from_secs(30);
-/// How long a broker still counts as overloaded, so that the finding does not come and go.
+/// How long a broker keeps counting as overloaded, so that the finding does not flap.
 const OVERLOADED_SPAN: Duration = Duration::from_secs(10);
 
 /// The history of all brokers.
@@ -39,7 +41,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// The least time that its fault takes to be found. A later move cannot have caused it.
+    /// The minimum time needed to detect the candidate's fault. A more recent move cannot have caused the fault.
     fn earliest(&self) -> Duration {
         Duration::from_secs(if self.severity == Severity::Intermittent {
             15
@@ -50,7 +52,8 @@ impl Candidate {
 }
 
 impl Supervisor {
-    /// Follows the metadata. Call it for each change of a broker, because a fencing may be shorter than a sample.
+    /// Updates the histories from the metadata. Call it for each change of a broker, because a fencing may be shorter
+    /// than the sample interval.
     pub fn follow(&mut self, now: Instant, brokers: &BTreeMap<NodeId, BrokerState>) {
         self.brokers.retain(|node, _| brokers.contains_key(node));
         for (node, state) in brokers {
@@ -66,7 +69,8 @@ impl Supervisor {
         }
         let running = self.running_brokers(now, cluster);
         let mut verdict = Verdict::of(&running);
-        // The first node to miss a broker, or the last to see it return, is no culprit for that.
+        // Ignore stalls that involve a broker whose state has just changed. Otherwise the first node to notice its
+        // absence, or the last to notice its return, would be blamed.
         let is_settled = |node: &NodeId| now.since(self.brokers[node].changed_at) >= SETTLING;
         verdict
             .stalls
@@ -89,7 +93,8 @@ impl Supervisor {
         assessment
     }
 
-    /// The view for the verdict. A broker that was fenced a moment ago leads nothing yet, so it counts as inactive.
+    /// Returns the view from which the verdict is computed. A broker that was fenced a moment ago leads nothing yet, so
+    /// it counts as inactive.
     fn running_brokers(&mut self, now: Instant, cluster: &ClusterView) -> ClusterView {
         let mut running = cluster.without_dead_brokers();
         for (node, history) in &mut self.brokers {
@@ -110,7 +115,7 @@ impl Supervisor {
         running
     }
 
-    /// The worst first.
+    /// Returns the brokers that have a fault now, worst first.
     fn candidates(
         &mut self,
         now: Instant,
@@ -141,7 +146,7 @@ impl Supervisor {
                 now,
                 SETTLING,
             ) && verdict.stalls.iter().any(|(ends, _)| ends.contains(&node));
-            // A faulty disk explains all but failed links.
+            // A faulty disk explains every symptom except failed links.
             let new_cause = culprit
                 .filter(|culprit| disk_fault.is_none() || culprit.severity == Severity::Failed)
                 .filter(|_| is_settled || known.is_some())
@@ -179,7 +184,8 @@ impl Supervisor {
         candidates
     }
 
-    /// Removes the brokers that a move would not help, above all those whose stall comes from their load.
+    /// Removes the candidates for which moving leaderships would not help, mainly those whose stall is caused by their
+    /// load.
     fn remove_overloaded(
         &mut self,
         now: Instant,
@@ -207,8 +213,8 @@ impl Supervisor {
         });
     }
 
-    /// Undoes the moves that the candidate's stall has followed. Returns whether the candidate must wait, because a move is
-    /// still being judged or undone.
+    /// Undoes earlier moves that have only shifted the stall to the candidate. Returns whether the candidate must wait,
+    /// because a move is still being evaluated or undone.
     fn judge_earlier_moves(&mut self, now: Instant, candidate: &Candidate) -> bool {
         let mut must_wait = false;
         for history in self
@@ -246,7 +252,7 @@ impl Supervisor {
             .iter()
             .map(|candidate| (candidate.node, candidate.aside));
         let mut chosen = BTreeMap::new();
-        // Of two nodes, one with a slow disk still hands over its leaderships.
+        // A cluster of two nodes has no minority, but a node with a slow disk still hands over its leaderships.
         let is_pair = cluster.brokers.len() == 2;
         let mut places = cluster.minority() + usize::from(is_pair);
         for (node, aside) in faulty
@@ -269,7 +275,7 @@ impl Supervisor {
         chosen
     }
 
-    /// The parts of the assessment that do not depend on who is aside.
+    /// The parts of the assessment that do not depend on which brokers are aside.
     fn findings(&self, now: Instant, cluster: &ClusterView, running: &ClusterView) -> Assessment {
         let brokers_with = |at: fn(&History) -> Option<Instant>, span| {
             let recent = self
@@ -297,7 +303,8 @@ impl Supervisor {
         }
     }
 
-    /// The nodes notice a failure at different times, so once one link has failed, those that are failing count too.
+    /// Computes [`Assessment::partly_reachable`]. The nodes notice a failure at different times, so once one link has
+    /// failed, links with long waits count too.
     fn partly_reachable(
         &self,
         now: Instant,
@@ -322,7 +329,7 @@ impl Supervisor {
             .collect_btree()
     }
 
-    /// The brokers from which leaderships would probably move again if they returned to them.
+    /// The brokers that would probably lose their leaderships again if they got them back.
     pub fn relapsing(&self, now: Instant, span: Duration) -> Vec<NodeId> {
         let found = self
             .brokers
@@ -341,7 +348,8 @@ fn serves_most_clients(cluster: &ClusterView, candidate: &Candidate) -> bool {
         && !BrokenVariant::ConsumerLoadIgnored.is_active()
 }
 
-/// Whether no other node can open a connection to this one, or it to none. A move would cut it off.
+/// Whether no other node can open a new connection to `node`, or `node` cannot open one to any other. Moving
+/// leaderships would then cut it off.
 fn cannot_be_dialled(cluster: &ClusterView, node: NodeId) -> bool {
     let others = || {
         cluster

@@ -6,15 +6,15 @@ use chronik_types::{Holdup, Instant};
 
 use super::*;
 
-/// What a node meets at a peer, or at itself.
+/// What a node observes about a peer, or about itself.
 #[derive(Clone, Copy)]
 enum Meets {
     Wait(u64),
     Failure,
     Fencing,
-    /// At itself, with a wait.
+    /// The node's own disk has this fault, with a wait in milliseconds.
     Disk(DiskFault, u64),
-    /// At itself: clients that read so many bytes per second.
+    /// The node's own clients read this many bytes per second.
     Readers(u64),
 }
 use Meets::{Disk, Failure, Fencing, Readers, Wait};
@@ -25,7 +25,8 @@ fn changes(nodes: i32, script: impl Fn(i32, i32, u64) -> Meets) -> Vec<(u64, Vec
     run(nodes, 300, |from, to, millis, _| script(from, to, millis)).0
 }
 
-/// Also returns the last assessment. `script` also gets the nodes that are aside. The last node is the controller.
+/// Like `changes`, but also returns the last assessment, and `script` also gets the nodes that are aside. The last node
+/// is the controller.
 fn run(
     nodes: i32,
     seconds: u64,
@@ -229,7 +230,7 @@ fn the_first_node_to_miss_others_and_the_last_to_see_them_return_stay() {
     }
 }
 
-/// The leader of a partition on 1, 2 and 3.
+/// The leader of a partition with replicas on nodes 1, 2 and 3.
 fn leader(aside: &[i32]) -> i32 {
     (1..).find(|node| !aside.contains(node)).unwrap()
 }
@@ -309,7 +310,7 @@ fn readers_excuse_no_single_link_and_no_stall_for_ever() {
         };
         run(3, 400, script).0
     };
-    // The end of the link that has no readers steps aside.
+    // Of the link's two ends, the node without readers steps aside.
     assert_eq!(stalling(&[2]), [(3, vec![2])]);
     assert_eq!(stalling(&[2, 3]), [(303, vec![1])]);
 }

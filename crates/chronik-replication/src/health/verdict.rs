@@ -1,8 +1,8 @@
-//! Finds the fewest nodes without which no node waits: a minimum vertex cover of the waits.
+//! Finds the smallest set of nodes whose removal ends all waiting: a minimum vertex cover of the graph of waits.
 //!
-//! Failed links come first, then lasting stalls, then intermittent ones. For stalls, the cover must also take in every
-//! wait that is nearly as long, so a cluster that is slow as a whole has none. Only a node that is known to have a
-//! slow disk may be left out, for a stall that is twice as long.
+//! Failed links are covered first, then lasting stalls, then intermittent stalls. For stalls, the cover must also
+//! include every wait that is nearly as long, so a cluster that is slow as a whole has no cover. The only exception is
+//! a wait that involves a known slow disk, which may stay uncovered if the stall is twice as long.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,9 +12,9 @@ use chronik_variants::BrokenVariant;
 
 use super::{ClusterView, Waits, Window};
 
-/// The waits that remain must be this many times shorter than the stall.
+/// The waits that the cover leaves out must be this many times shorter than the stall.
 pub(super) const FACTOR: u16 = 4;
-/// The search takes twice as long with each further node.
+/// The largest cover that is searched for, because each further node doubles the search time.
 const COVER_MAX: usize = 10;
 
 /// How bad a fault is, in ascending order.
@@ -37,9 +37,10 @@ pub(super) struct Culprit {
 /// The nodes that hold up the others.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
-    /// At most a minority.
+    /// The nodes that should step aside, which are at most a minority.
     pub(super) culprits: BTreeMap<NodeId, Culprit>,
-    /// The ends of the failed links that no minority explains. A slow node is not listed: it is no worse than the others.
+    /// The ends of the failed links that no minority of nodes covers. Slow nodes that are not covered are omitted,
+    /// because they are no worse than the others.
     pub(super) unresolved: BTreeMap<NodeId, Severity>,
     /// The two ends of each stall.
     pub(super) stalls: Vec<([NodeId; 2], Severity)>,
@@ -60,7 +61,8 @@ impl Edge {
         self.ends.iter().any(|end| nodes.contains(end))
     }
 
-    /// Whether `node` is its only end in the cover. A stall between two culprits may be the fault of either.
+    /// Whether `node` is the only end of this edge that is in the cover. A stall between two culprits may be caused by
+    /// either.
     fn is_only_of(&self, node: NodeId, cover: &[NodeId]) -> bool {
         self.touches(&[node])
             && self
@@ -69,7 +71,7 @@ impl Edge {
                 .all(|end| *end == node || !cover.contains(end))
     }
 
-    /// Of an edge that is stalled.
+    /// The severity of this edge, which must be stalled.
     const fn severity(&self) -> Severity {
         if self.has_failed {
             Severity::Failed
@@ -81,7 +83,8 @@ impl Edge {
     }
 }
 
-/// The three steps. The mean of a failed link is beyond any other, so no wait is compared with it.
+/// The three passes: failed links, lasting stalls and intermittent stalls. A failed link gets the largest possible
+/// mean, so that no ordinary wait counts as similar to it.
 const STEPS: [fn(&Edge) -> Window; 3] = [
     |edge| Window {
         mean_ms: if edge.has_failed { u16::MAX } else { 0 },
@@ -125,7 +128,8 @@ impl Verdict {
                 .iter()
                 .filter(|edge| window(edge).mean_ms > longest / FACTOR);
             let mut graph: Vec<_> = stalls.iter().chain(similar).copied().collect();
-            // A node that has left for a worse fault stays, or load that follows the leaderships would swap the ends of a link.
+            // A node that is already aside for a worse fault stays in the cover. Otherwise, load that moves with the
+            // leaderships would make the two ends of a link step aside in turn.
             let kept: Vec<_> = cover
                 .iter()
                 .copied()
@@ -213,7 +217,8 @@ fn edges(cluster: &ClusterView) -> Vec<Edge> {
     edges
 }
 
-/// Of the smallest covers, the one that moves the fewest nodes, then one without the busiest, and then the one with the most waiting.
+/// Returns the best of the smallest covers. It prefers the cover that moves the fewest nodes, then one without the
+/// busiest node, and then the one with the most waiting.
 fn best_cover(
     cluster: &ClusterView,
     graph: &[Edge],
@@ -252,7 +257,7 @@ fn best_cover(
     })
 }
 
-/// Removes the nodes that only cover waits, and no stall of their own. Those that are aside already are kept longest.
+/// Removes from the cover each node that is not needed to cover a stall. Nodes that are already aside are removed last.
 fn drop_needless(cluster: &ClusterView, cover: &mut Vec<NodeId>, stalls: &[Edge]) {
     let mut nodes = cover.clone();
     nodes.sort_by_key(|node| cluster.brokers[node].aside.is_some());
@@ -263,7 +268,8 @@ fn drop_needless(cluster: &ClusterView, cover: &mut Vec<NodeId>, stalls: &[Edge]
     }
 }
 
-/// Every cover has one of the two ends of any edge.
+/// Collects the covers of at most `size` nodes. It branches on the two ends of an uncovered edge, because every cover
+/// contains one of them.
 fn collect_covers(
     graph: &[Edge],
     size: usize,

@@ -9,14 +9,15 @@ use chronik_types::Instant;
 pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// A longer wait is a stall. TCP's first retransmission comes sooner.
 const STALL_MIN: Duration = Duration::from_millis(500);
-/// A stall counts as going on for this long after it was last seen, so that its report can reach the controller.
+/// A stall counts as ongoing for this long after it was last seen, so that its report can reach the controller.
 const CURRENT: Duration = Duration::from_secs(2);
-/// The recent mean once one wait has lasted for a second.
+/// The value that the recent mean reaches once a single wait has lasted for a second.
 pub(super) const WAITING_MS: u16 = 90;
 const MINUTE: Duration = Duration::from_secs(60);
-/// The stalled time in a minute that is a fault.
+/// This much stalled time within a minute counts as an intermittent fault.
 const STALLED_PER_MINUTE: Duration = Duration::from_secs(9);
-/// The most that one stall adds to that time, and one sample to a mean: a single outage is no intermittent fault.
+/// The most that one stall adds to the stalled time per minute, and that one sample adds to a mean, so that a single
+/// outage is not an intermittent fault.
 const COUNTED_MAX: Duration = Duration::from_secs(3);
 
 /// The waits in one span of time.
@@ -24,20 +25,20 @@ const COUNTED_MAX: Duration = Duration::from_secs(3);
 pub struct Window {
     /// The mean of the samples.
     pub mean_ms: u16,
-    /// Whether stalls took too much of that time, and still occur.
+    /// Whether stalls took up too much of the span, and still occur.
     pub is_stalled: bool,
 }
 
 /// The summary of a [`WaitHistory`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Waits {
-    /// The last seconds, for a lasting fault.
+    /// The last few seconds, which reveal a lasting fault.
     pub recent: Window,
-    /// The last minute, for an intermittent one.
+    /// The last minute, which reveals an intermittent fault.
     pub minute: Window,
 }
 
-/// The samples of the last minute, oldest first. Each is the age of the oldest wait at its time.
+/// The samples of the last minute, oldest first. Each sample is the age of the oldest pending wait at that time.
 #[derive(Debug, Default)]
 pub struct WaitHistory(VecDeque<(Instant, Duration)>);
 
@@ -56,7 +57,8 @@ impl WaitHistory {
         }
     }
 
-    /// A fault is lasting once stalls have taken `patience` of a span that is 1.6 times as long.
+    /// Summarizes the samples. A fault is lasting once stalls add up to `patience` within a span of 1.6 times
+    /// `patience`.
     pub fn summary(&self, now: Instant, patience: Duration) -> Waits {
         let is_current = self.has_current_stall(now);
         let span = patience * 8 / 5;
@@ -72,12 +74,13 @@ impl WaitHistory {
         }
     }
 
-    /// Whether a stall goes on, or has just ended.
+    /// Whether a stall is ongoing, or has just ended.
     pub fn has_current_stall(&self, now: Instant) -> bool {
         self.within(now, CURRENT).any(|(_, wait)| wait >= STALL_MIN)
     }
 
-    /// Whether several stalls have taken too much of the last minute, and the next one may yet come.
+    /// Whether several stalls have taken up too much of the last minute, and the latest is recent enough for another to
+    /// follow.
     pub fn is_intermittent(&self, now: Instant) -> bool {
         self.stalled(now, MINUTE, COUNTED_MAX) >= STALLED_PER_MINUTE
             && self
@@ -107,7 +110,7 @@ impl WaitHistory {
     /// The time within `span` that stalls cover. Waits that overlap are one stall.
     fn stalled(&self, now: Instant, span: Duration, each_max: Duration) -> Duration {
         let mut total = Duration::ZERO;
-        // In time before now.
+        // The range is in time before `now`.
         let mut stall = Duration::ZERO..Duration::ZERO;
         for (age, wait) in self
             .within(now, span)

@@ -37,15 +37,15 @@ pub struct IsrProposal {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the proposal is based on.
     pub partition_epoch: PartitionEpoch,
-    /// The members with the broker epochs of their fetches; `None` for the leader and for members that have not
-    /// fetched. An ISR without the leader has the controller elect one of the members.
+    /// The members, each with the broker epoch of its fetches; `None` for the leader and for members that have not
+    /// fetched. If the leader is not in the list, the controller elects one of the members.
     pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
     proposal: IsrProposal,
-    /// Its outcome is unknown, and it is to be sent again.
+    /// Whether the proposal must be sent again, because its outcome is unknown.
     is_unsent: bool,
 }
 
@@ -162,8 +162,8 @@ impl Leader {
             let again = std::mem::take(&mut pending.is_unsent);
             return again.then(|| pending.proposal.clone());
         }
-        // A joining follower must pass the lag check too. One that was just removed for its lag is at the high
-        // watermark, which has waited for it, and would otherwise rejoin at once.
+        // A joining follower must pass the lag check too. A follower that was just removed for its lag is still at the
+        // high watermark, because the high watermark waited for it, and would otherwise rejoin at once.
         let belongs = |f: &&Replica| {
             f.is_within(self.settings.lag_max, now)
                 && (self.isr.contains(&f.node) || self.may_join(f, brokers))
@@ -201,8 +201,8 @@ impl Leader {
         proposal
     }
 
-    /// Whether the follower has all committed records, even if this leader's high watermark is still behind its
-    /// predecessor's, and has fetched with its current broker epoch.
+    /// Whether the follower may join the ISR. It must have all committed records, even if this leader's high watermark
+    /// is still behind the previous leader's, and must have fetched with its current broker epoch.
     fn may_join(&self, follower: &Replica, brokers: Brokers<'_>) -> bool {
         let needed = self.high_watermark.max(self.epoch_start);
         follower.position(self.settings.durability) >= Some(needed)

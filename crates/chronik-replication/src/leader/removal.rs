@@ -1,6 +1,6 @@
-//! The leader's removal offset: the least that it and its followers have compacted (decision 0032).
+//! Computes the leader's removal offset: the lowest cleaned offset of the leader and its followers (decision 0032).
 //!
-//! A follower outside the ISR and the ELR counts until it has been absent for too long. It is absent while
+//! A follower outside the ISR and the ELR is included until it has been absent for too long. A follower is absent while
 //! its broker is down or its log does not grow.
 
 use std::time::Duration;
@@ -10,12 +10,12 @@ use chronik_types::{Instant, NodeId, Offset};
 use super::Leader;
 use crate::cleanup::{CleanupNotice, CleanupReport, Compacted};
 
-/// How long followers are waited for.
+/// The inputs that decide how long the leader waits for an absent follower.
 #[derive(Clone, Copy)]
 pub struct Absences<'a> {
     /// `chronik.replica.absence.max.ms`
     pub limit: Duration,
-    /// How long a node's broker has been down, also before this leader epoch.
+    /// Returns how long a node's broker has been down, including time before this leader epoch.
     pub down_for: &'a dyn Fn(NodeId) -> Duration,
 }
 
@@ -23,11 +23,11 @@ pub struct Absences<'a> {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[must_use]
 pub struct RemovalReview {
-    /// The removal offset may be raised to here.
+    /// The removal offset may be raised to this offset.
     pub offset: Offset,
-    /// Whether a follower outside the ISR keeps it below what the leader has compacted.
+    /// Whether a follower outside the ISR keeps the removal offset below the leader's cleaned offset.
     pub is_held: bool,
-    /// The followers that it passes for the first time since they were last active.
+    /// The followers that the leader has stopped waiting for in this review, because they were absent for too long.
     pub given_up: Vec<NodeId>,
 }
 
@@ -37,7 +37,7 @@ impl Leader {
         self.followers.is_empty()
     }
 
-    /// The removal offset of the leader's log. A follower joins the ISR only if it has compacted that far.
+    /// Sets the removal offset of the leader's log. A follower joins the ISR only if it has compacted that far.
     pub const fn set_removal_offset(&mut self, offset: Offset) {
         self.removal = offset;
     }
@@ -74,7 +74,7 @@ impl Leader {
         review
     }
 
-    /// The notice for a follower; `None` if neither log has anything to compare.
+    /// Returns the notice for a follower, or `None` if neither log has compaction state to compare.
     pub fn cleanup_notice(&self, node: NodeId, own: Compacted) -> Option<CleanupNotice> {
         let report = self.followers.iter().find(|f| f.node == node)?.cleanup;
         let is_needed = own.removal > Offset::ZERO || report != CleanupReport::default();

@@ -18,41 +18,44 @@ use crate::cleanup::CleanupReport;
 #[derive(Clone, Debug)]
 pub(super) struct Replica {
     pub(super) node: NodeId,
-    /// This and the offsets are `None` until the follower has fetched in this leader epoch.
+    /// The follower's broker epoch. This field and the offsets are `None` until the follower has fetched in this leader
+    /// epoch.
     pub(super) broker_epoch: Option<BrokerEpoch>,
     pub(super) log_start: Option<Offset>,
     fetch_offset: Option<Offset>,
     durable_offset: Option<Offset>,
     progress: Progress,
-    /// Whether its log start offset has reached the leader's. Records below that could diverge unnoticed, because the
-    /// leader has no epochs for them.
+    /// Whether the follower's log start offset has reached the leader's. Records below the leader's could diverge
+    /// unnoticed, because the leader has no epochs for them.
     pub(super) is_comparable: bool,
-    /// Whether the high watermark waits for this follower although it is not in the ISR. Under load it is always a
-    /// round trip behind, and could otherwise never join.
+    /// Whether the high watermark waits for this follower although it is not in the ISR. Under load a follower is
+    /// always a round trip behind, and could otherwise never join.
     pub(super) is_awaited: bool,
     pub(super) cleanup: CleanupReport,
-    /// When it was last in the ISR or the ELR, or its log end moved; at first, when this record was made.
+    /// When the follower was last in the ISR or the ELR, or its log end offset last changed. Initially, when this
+    /// struct was created.
     pub(super) active_at: Instant,
-    /// Whether the last review of the removal offset has left it out.
+    /// Whether the last review of the removal offset has excluded this follower.
     pub(super) is_given_up: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Progress {
-    /// It holds the leader's whole log.
+    /// The follower has the leader's whole log.
     Complete,
     Behind {
         /// When the follower was last caught up (Kafka's `lastCaughtUpTimeMs`).
         caught_up_at: Option<Instant>,
-        /// The leader's log end at `target_at`. It stays until it is reached: a follower whose
-        /// syncs take longer than its fetches would never reach a target that each fetch moves.
+        /// The leader's log end offset at `target_at`. It stays fixed until the follower reaches it, because a follower
+        /// whose syncs take longer than its fetches would never reach a target that moves with each fetch.
         target: Offset,
         target_at: Instant,
     },
 }
 
 impl Replica {
-    /// A follower that has not fetched yet. If it is in the ISR, it has all of `replica.lag.time.max.ms` to do so.
+    /// Creates a follower that has not fetched yet. If it is in the ISR, it gets the full `replica.lag.time.max.ms` for
+    /// its first fetch.
     pub(super) fn new(node: NodeId, now: Instant, log_end: Offset, in_sync: bool) -> Self {
         Self {
             node,
@@ -82,15 +85,15 @@ impl Replica {
         }
     }
 
-    /// Whether it has yet to sync the backlog that it replicated ([`crate::BacklogSync`]).
+    /// Whether the follower has yet to sync the backlog that it replicated ([`crate::BacklogSync`]).
     pub(super) fn is_syncing_backlog(&self, durability: Durability) -> bool {
         durability == Durability::QuorumMemory
             && self.durable_offset == Some(Offset::ZERO)
             && !self.is_empty()
     }
 
-    /// Whether its log is empty. Such a log may start below the leader's log start offset if that is inside a batch,
-    /// because batches are replicated whole.
+    /// Whether the follower's log is empty. An empty log may start below the leader's log start offset if that offset
+    /// is inside a batch, because batches are replicated whole.
     pub(super) fn is_empty(&self) -> bool {
         self.fetch_offset.is_some() && self.fetch_offset == self.log_start
     }

@@ -1,7 +1,8 @@
 //! A leader whose disk has lost records hands the partition to a follower that still has them.
 //!
 //! Keeps I1 and I2: the follower must also have every record that this leader may have committed. Absent: merging two
-//! logs that each have committed records of their own. The follower then keeps its log, and logs an error.
+//! logs that each have committed records that the other lacks. In that case the follower keeps its log, and logs an
+//! error.
 
 use std::time::Duration;
 
@@ -19,17 +20,18 @@ const YIELD_WAIT: Duration = Duration::from_secs(1);
 pub struct LongerLog {
     /// The follower.
     pub node: NodeId,
-    /// Its broker epoch.
+    /// The follower's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// Where it would have to truncate.
+    /// The offset to which the follower would have to truncate.
     pub diverges_at: Offset,
     /// The follower's high watermark.
     pub high_watermark: Offset,
 }
 
 impl Leader {
-    /// `Some` if the follower is to lead instead of truncating; call it again at each of its fetches. `is_confirmed`
-    /// says whether another replica has agreed with this log since the node's start.
+    /// Returns `Some` if the follower should take over the leadership instead of truncating. Call it again at each of
+    /// the follower's fetches. `is_confirmed` says whether another replica's log has matched this log since the node
+    /// started.
     pub fn yield_to(
         &mut self,
         now: Instant,

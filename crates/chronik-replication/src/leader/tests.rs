@@ -17,7 +17,7 @@ fn seconds(seconds: u64) -> Instant {
     Instant::default() + Duration::from_secs(seconds)
 }
 
-/// All brokers live their first life.
+/// A broker lookup in which every broker is active with its first broker epoch.
 fn all(_: NodeId) -> Option<BrokerEpoch> {
     Some(BROKER_EPOCH)
 }
@@ -56,7 +56,7 @@ fn leader(isr: &[NodeId], known: i64, end: i64, min_isr: usize) -> Leader {
     )
 }
 
-/// A fetch of a follower that has synced everything it holds.
+/// A fetch from a follower that has synced its whole log.
 fn fetch(node: NodeId, end: i64) -> FollowerFetch {
     FollowerFetch {
         node,
@@ -68,7 +68,7 @@ fn fetch(node: NodeId, end: i64) -> FollowerFetch {
     }
 }
 
-/// Appends up to `end`, durable at once.
+/// Appends up to `end`, and makes the records durable immediately.
 fn append(leader: &mut Leader, now: Instant, end: i64) -> Option<Offset> {
     leader.on_append(now, at(end));
     leader.on_local_durable(at(end))
@@ -193,7 +193,7 @@ fn a_follower_is_proposed_for_the_isr_only_after_it_reached_the_high_watermark()
         .on_fetch(seconds(1), &fetch(TWO, 7), at(0), &all)
         .unwrap();
     assert_eq!(members(&effects), [1, 2]);
-    // One at a time, whoever else is ready.
+    // Only one proposal is pending at a time, even if another follower is ready.
     let effects = leader
         .on_fetch(seconds(1), &fetch(THREE, 7), at(0), &all)
         .unwrap();
@@ -204,7 +204,7 @@ fn a_follower_is_proposed_for_the_isr_only_after_it_reached_the_high_watermark()
 
 #[test]
 fn a_follower_below_the_start_of_the_epoch_does_not_join_whatever_the_high_watermark() {
-    // The true high watermark may be anywhere up to 7: this leader only knows of 2.
+    // The true high watermark may be anywhere up to 7, but this leader only knows that it is at least 2.
     let mut leader = leader(&[ME, THREE], 2, 7, 1);
     let effects = leader
         .on_fetch(seconds(1), &fetch(TWO, 5), at(0), &all)
@@ -223,7 +223,7 @@ fn a_follower_joins_only_in_the_life_that_the_metadata_knows() {
         let effects = leader.on_fetch(seconds(1), &fetch(TWO, 7), at(0), &|_| known);
         assert_eq!(effects.unwrap().proposal, None);
     }
-    // Unfenced while nothing is written: nobody fetches, and the check proposes it.
+    // The broker is unfenced while the partition is idle. No fetch arrives, so `check` proposes the follower.
     assert_eq!(members(&leader.check(seconds(2), &all)), [1, 2]);
 }
 
@@ -269,7 +269,7 @@ fn a_proposed_member_counts_until_the_outcome_is_known() {
     let effects = leader.check(again, &all);
     assert_eq!(effects.proposal.as_ref(), Some(&proposal));
     assert_eq!(effects.high_watermark, None);
-    // Fenced meanwhile: the controller says that it did not and will not write it.
+    // The follower was fenced meanwhile, so the controller rejects the proposal for good.
     let refused = Err(ErrorCode::IneligibleReplica);
     let effects = leader.on_answer(seconds(3), &proposal, refused, &|_| None);
     assert_eq!(effects.high_watermark, Some(at(9)));
@@ -339,7 +339,7 @@ fn whoever_left_the_isr_with_everything_is_company_and_cannot_lead_yet() {
 #[test]
 fn a_follower_whose_syncs_take_longer_than_its_fetches_stays_in_sync() {
     let mut leader = leader(&[ME, TWO], 0, 0, 1);
-    // A record and a fetch every second; what is durable there is three records behind, always.
+    // One record and one fetch arrive every second. The follower's synced offset is always three records behind.
     for second in 1..200 {
         let end = i64::try_from(second).unwrap();
         append(&mut leader, seconds(second), end);
@@ -350,7 +350,7 @@ fn a_follower_whose_syncs_take_longer_than_its_fetches_stays_in_sync() {
             .unwrap();
         assert_eq!(effects.proposal, None, "after {second} s");
     }
-    // Its disk hangs: it fetches on, and that does not help it.
+    // The follower's disk hangs. It keeps fetching, but that does not keep it in the ISR.
     let mut hung = fetch(TWO, 199);
     hung.durable_offset = Some(at(196));
     let effects = leader.on_fetch(seconds(240), &hung, at(0), &all).unwrap();
@@ -362,7 +362,7 @@ fn the_high_watermark_waits_for_a_follower_that_is_about_to_join_and_not_for_lon
     let mut leader = leader(&[ME], 7, 7, 1);
     let _ = leader.on_fetch(seconds(1), &fetch(TWO, 0), at(0), &all);
     append(&mut leader, seconds(1), 8);
-    // It reached what was the end at its last fetch, and the log has grown again.
+    // The follower has reached the log end offset of its previous fetch, but the log has grown since.
     let effects = leader
         .on_fetch(seconds(1), &fetch(TWO, 7), at(0), &all)
         .unwrap();
@@ -387,7 +387,8 @@ fn records_are_deleted_where_all_live_replicas_have_deleted_them() {
     assert_eq!(leader.low_watermark(at(5), &all), at(0));
     let without_three = |node| all(node).filter(|_| node != THREE);
     assert_eq!(leader.low_watermark(at(5), &without_three), at(4));
-    // It waits for the batch in which the leader's log begins, and may have no room for it.
+    // An empty follower does not count. It waits for the batch that contains the leader's log start offset, and may
+    // lack the disk space for it.
     let mut empty = fetch(THREE, 3);
     empty.log_start = at(3);
     let _ = leader.on_fetch(seconds(1), &empty, at(5), &all);
@@ -415,11 +416,11 @@ fn a_follower_that_is_in_quorum_memory_before_its_idle_leader_stays_in_sync() {
     let mut memory = settings(2);
     memory.durability = Durability::QuorumMemory;
     assert_eq!(leader.on_settings(memory), None);
-    // It has nothing more to say.
+    // The follower does not fetch again, because it has nothing new to report.
     assert_eq!(leader.check(seconds(100), &all).proposal, None);
 }
 
-/// A fetch of a complete follower that has compacted below `cleaned`.
+/// Sends a fetch from a caught-up follower with this cleanup report, and returns the proposed ISR.
 fn report(leader: &mut Leader, now: Instant, node: NodeId, cleanup: CleanupReport) -> Vec<i32> {
     let fetch = FollowerFetch {
         cleanup,
@@ -435,7 +436,7 @@ fn cleaned(offset: i64) -> CleanupReport {
     }
 }
 
-/// The review of a leader that has compacted below 90 and waits for a minute.
+/// Reviews the removal offset of a leader that has compacted below 90, with an absence limit of one minute.
 fn review(leader: &mut Leader, now: u64, down_for: u64) -> (i64, bool, Vec<NodeId>) {
     let absences = Absences {
         limit: Duration::from_secs(60),
@@ -518,7 +519,7 @@ fn a_leader_yields_to_a_follower_with_committed_records_unless_it_has_committed_
     let mut continued = short.clone();
     assert_eq!(short.yield_to(seconds(1), &longer(7), false, &all), None);
 
-    // While the follower is still fenced, the leader holds still.
+    // While the follower is still fenced, the leader suspends appends and proposes nothing.
     assert_eq!(
         short.yield_to(seconds(1), &longer(9), true, &|_| None),
         Some(LeaderEffects::default())

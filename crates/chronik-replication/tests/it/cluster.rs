@@ -1,4 +1,4 @@
-//! Three nodes, one partition, and a network that delays, reorders and loses.
+//! A simulated cluster of three nodes with one partition, and a network that delays, reorders and drops messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,17 +15,17 @@ use crate::random::Random;
 
 const LAG_MAX: Duration = Duration::from_secs(3);
 
-/// More would only make everybody wait.
+/// The limit on messages in flight. More would only add queueing delay.
 const IN_FLIGHT_MAX: usize = 8;
 
 struct Node {
     id: NodeId,
     log: Log,
-    /// The high watermark's checkpoint.
+    /// The checkpointed high watermark.
     known: Offset,
     /// `None` while the process is down.
     broker_epoch: Option<BrokerEpoch>,
-    /// How many states of the metadata it has seen.
+    /// How many states of the metadata log the node has applied.
     seen: usize,
     role: Role,
 }
@@ -36,7 +36,7 @@ enum Role {
     Follower(Follower, Option<NodeId>),
 }
 
-/// Every request has an outcome; a lost one's is an error.
+/// A message in the network. Every request gets a response; if either is lost, the response is an error.
 enum Message {
     Fetch(NodeId, BrokerEpoch, NodeId, FetchPosition),
     Fetched(NodeId, BrokerEpoch, FetchPosition, FetchAnswer, Vec<Record>),
@@ -56,10 +56,10 @@ pub(crate) struct Cluster {
     controller: Controller,
     nodes: Vec<Node>,
     network: Vec<Message>,
-    /// Everything that any leader has ever called committed: what consumers may have read, and
-    /// producers with acks=all were told.
+    /// Every record that any leader has ever committed. Consumers may have read these records, and they were
+    /// acknowledged to producers with acks=all.
     committed: Vec<Record>,
-    /// Who led in which epoch.
+    /// The leader of each leader epoch.
     led: BTreeMap<LeaderEpoch, (NodeId, BrokerEpoch)>,
     values: u64,
 }
@@ -123,7 +123,7 @@ impl Cluster {
         self.check();
     }
 
-    /// Faults stop: the partition comes to rest within bounded time (I12).
+    /// Stops the faults, and asserts that the partition converges within bounded time (I12).
     pub(crate) fn heal(&mut self) {
         for _ in 0..200 {
             self.now = self.now + Duration::from_millis(100);
@@ -180,7 +180,7 @@ impl Cluster {
         node.sync(end);
     }
 
-    /// Moves the log's start, as retention and DeleteRecords do.
+    /// Advances the log start offset, as retention and DeleteRecords do.
     fn delete(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         if let Role::Leader(leader) = &node.role {
@@ -190,7 +190,7 @@ impl Cluster {
         }
     }
 
-    /// A leader wants another one to lead.
+    /// Makes the node resign if it is the leader.
     fn resign(&mut self, at: usize) {
         if let Role::Leader(leader) = &mut self.nodes[at].role {
             let effects = leader.resign();
@@ -240,7 +240,7 @@ impl Cluster {
         };
         node.seen += 1;
         if metadata.lives[&node.id].0 != broker_epoch {
-            // Of an earlier life: it leads and follows nothing by it.
+            // This metadata is about an earlier broker epoch of the node, so the node takes no role from it.
             return;
         }
         let registration = &metadata.registration;
@@ -371,7 +371,7 @@ impl Cluster {
         }
     }
 
-    /// A leader's shell around one fetch of a follower.
+    /// Serves one follower fetch, as the server does around [`Leader`].
     fn serve(
         &mut self,
         at: usize,
@@ -470,7 +470,8 @@ impl Cluster {
 
     fn check(&mut self) {
         if self.settings.durability == Durability::QuorumMemory {
-            // A process that is killed loses nothing that it has written, and more is not promised.
+            // `quorum-memory` only promises to survive a killed process, which loses nothing that it has written. So
+            // every write counts as synced.
             self.nodes.iter_mut().for_each(Node::sync_all);
         }
         for node in &self.nodes {
@@ -527,7 +528,7 @@ impl Node {
         self.sync(self.log.end());
     }
 
-    /// A follower's shell around one answer.
+    /// Handles one fetch response, as the server does around [`Follower`].
     fn take(
         &mut self,
         now: Instant,

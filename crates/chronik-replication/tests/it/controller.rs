@@ -1,4 +1,4 @@
-//! A controller in a few lines: who is alive, elections from the ISR and the ELR, AlterPartition.
+//! A minimal controller: broker liveness, elections from the ISR and the ELR, and AlterPartition.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch}
 pub(crate) struct Metadata {
     pub(crate) registration: Registration,
     pub(crate) leader: Option<NodeId>,
-    /// The registered life of every broker, and whether it is unfenced.
+    /// The registered broker epoch of every broker, and whether it is unfenced.
     pub(crate) lives: BTreeMap<NodeId, (BrokerEpoch, bool)>,
 }
 
@@ -24,7 +24,7 @@ impl Metadata {
 #[derive(Debug)]
 pub(crate) struct Controller {
     pub(crate) min_isr: usize,
-    /// All states; nodes see them in order, each at its own pace.
+    /// All states of the metadata log. Each node applies them in order, at its own pace.
     pub(crate) history: Vec<Metadata>,
 }
 
@@ -55,7 +55,7 @@ impl Controller {
         self.history.last().unwrap()
     }
 
-    /// A process starts: its earlier life leads nothing and is in no ISR any more.
+    /// Registers a restarted broker with a new broker epoch, which removes it from the leadership and the ISR.
     pub(crate) fn register(&mut self, node: NodeId) -> BrokerEpoch {
         let broker_epoch = BrokerEpoch::new(u64::try_from(self.history.len()).unwrap());
         self.set_broker_epoch(node, (broker_epoch, false));

@@ -1,4 +1,4 @@
-//! A log as a vector: an index is an offset, and what lies below the start is not looked at.
+//! A log stored in a vector. An index is an offset, and entries below the log start offset are ignored.
 
 use chronik_replication::{FollowerLog, LeaderLog};
 use chronik_types::{LeaderEpoch, Offset};
@@ -16,7 +16,8 @@ pub(crate) struct Log {
     pub(crate) start: usize,
     pub(crate) synced: usize,
     pub(crate) records: Vec<Record>,
-    /// The epoch that began at the log's end; a record there replaces it, of whatever epoch.
+    /// A leader epoch that began at the log end offset and has no record yet. A record of any epoch at that offset
+    /// replaces it.
     noted: Option<(LeaderEpoch, usize)>,
 }
 
@@ -37,7 +38,7 @@ impl Log {
         self.noted = Some((epoch, self.end()));
     }
 
-    /// Deletes what lies below; the epoch in force there stays known, also without a record.
+    /// Deletes the records below `start`. The leader epoch at `start` stays known, even if no record remains.
     pub(crate) fn move_start(&mut self, start: usize) {
         let last = self.records[self.start..].last().map(|last| last.epoch);
         self.start = start;
@@ -69,7 +70,7 @@ impl Log {
         };
     }
 
-    /// Loses what was not synced, or some of it; the next start syncs what it finds.
+    /// Loses some or all of the unsynced records. The rest count as synced, because startup syncs the log.
     pub(crate) fn crash(&mut self, random: &mut Random) {
         let end = random.between(self.synced, self.end());
         self.records.truncate(end);
@@ -90,7 +91,7 @@ impl Log {
         epochs
     }
 
-    /// As OffsetForLeaderEpoch answers it.
+    /// Returns the epoch and its end offset, as OffsetForLeaderEpoch does.
     pub(crate) fn epoch_end(&self, asked: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let epochs = self.epochs();
         if epochs.last().is_none_or(|last| last.0 < asked) {
@@ -119,7 +120,7 @@ impl Log {
         })
     }
 
-    /// Its epochs with their starts, and its end.
+    /// Formats the log's offsets, and its epochs with their start offsets.
     pub(crate) fn describe(&self) -> String {
         let epochs = self.epochs().into_iter();
         let epochs: Vec<_> = epochs.map(|(epoch, at)| format!("{epoch}@{at}")).collect();
@@ -131,7 +132,7 @@ impl Log {
         )
     }
 
-    /// Whether it has the first `end` of `records`, as far as it still keeps them.
+    /// Whether the log matches `records` from its log start offset up to `end`.
     pub(crate) fn holds(&self, records: &[Record], end: usize) -> bool {
         let start = self.start.min(end);
         self.end() >= end && self.records[start..end] == records[start..end]

@@ -1,4 +1,4 @@
-//! Replicas of one partition against each other, through the public interface only.
+//! Runs the replicas of one partition against each other, using only the public interface.
 
 mod cluster;
 mod controller;
@@ -11,13 +11,13 @@ use random::Random;
 const SEEDS: u64 = 500;
 const STEPS: usize = 400;
 
-/// Each run checks I1 (acks=all), I2, I3 and I6 after every step, and at its end that
-/// the partition comes back to rest: one log, all in sync, everything committed.
+/// Each run checks I1 (acks=all), I2, I3 and I6 after every step. At the end it checks that the partition converges:
+/// all logs are equal, all replicas are in sync, and every record is committed.
 #[test]
 fn random_clusters_keep_what_is_committed() {
     let mut committed = 0;
     for seed in 0..SEEDS {
-        // Shown only when it fails.
+        // The output is shown only if the test fails.
         println!("seed {seed}");
         let mut cluster = Cluster::new(Random::new(seed));
         for _ in 0..STEPS {

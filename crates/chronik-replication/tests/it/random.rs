@@ -1,4 +1,4 @@
-//! A small generator of random numbers (splitmix64): a seed is a run.
+//! A small random number generator (splitmix64). The seed determines the whole run.
 
 pub(crate) struct Random(u64);
 
@@ -7,7 +7,7 @@ impl Random {
         Self(seed)
     }
 
-    /// From 0 to below `limit`.
+    /// Returns a number in `0..limit`.
     pub(crate) fn below(&mut self, limit: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -16,7 +16,7 @@ impl Random {
         usize::try_from((mixed ^ (mixed >> 31)) >> 8).unwrap() % limit
     }
 
-    /// From `low` to `high`, both possible.
+    /// Returns a number in `low..=high`.
     pub(crate) fn between(&mut self, low: usize, high: usize) -> usize {
         low + self.below(high - low + 1)
     }

@@ -1,4 +1,4 @@
-//! The edge between the wire and the coordinator.
+//! Tests the conversion of wire requests to coordinator requests.
 
 use chronik_protocol::generated::leave_group_request::MemberIdentity;
 use chronik_protocol::generated::offset_commit_request::{
