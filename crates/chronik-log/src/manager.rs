@@ -1,13 +1,16 @@
 //! All logs of a data directory: opening, creating, deleting, checkpoints, closing.
 //!
-//! Five tasks: the journal's writer, the housekeeper, the burst task, the cleaner and the remover; none per
-//! partition. Lock order: the map of logs, then a log, then the queue.
+//! The manager runs five tasks, and none per partition: the journal writer, the housekeeper, the burst task, the
+//! cleaner and the remover. Lock order: the map of logs, then a log, then the queue.
 //!
-//! - `recovery`: from a stopped directory to logs and a fresh journal file.
-//! - `journal_writer`: group commits. - `bypass`: large appends, which are synced in their segments.
+//! - `recovery`: recovers the logs of a stopped directory, and starts a fresh journal file.
+//! - `journal_writer`: group commits.
+//! - `bypass`: large appends, which are synced in their segments.
 //! - `chooser`: the size from which an append bypasses the journal, and when a commit waits for more appends.
-//! - `housekeeper`: checkpoints, journal files. - `flush`: a sync of one log on request.
-//! - `burst_policy`: when writeback is deferred. - `bursts`: its task.
+//! - `housekeeper`: checkpoints and journal files.
+//! - `flush`: a sync of one log on request.
+//! - `burst_policy`: when writeback is deferred.
+//! - `bursts`: the task that applies that policy.
 //! - `cleaner`: compaction, dirtiest log first.
 //! - `expiry`: idle producers, and the memory budget of producer state.
 //! - `integrity`: corrupt logs, and requests for a scrub.
@@ -93,7 +96,7 @@ impl Progress {
         result
     }
 
-    /// Names what the start does next.
+    /// Sets the description of the current startup step.
     pub fn begin(&self, step: impl Into<String>) {
         *self.step.lock() = step.into();
     }
@@ -118,9 +121,10 @@ pub struct RecoveryReport {
     pub appends_redone: u64,
     /// A gap in the part of the journal that was durable.
     pub hole: Option<JournalHole>,
-    /// Partition directories the journal does not know. They are left alone.
+    /// The partition directories that the journal does not know. They are left alone.
     pub strays: Vec<String>,
-    /// The logs that were taken from their own files, each with the start offset that the journal had; see [`LogManagerOptions::salvages`].
+    /// The logs that were recovered from their own files alone, each with the start offset that the journal had; see
+    /// [`LogManagerOptions::salvages`].
     pub salvaged: BTreeMap<PartitionKey, Offset>,
     /// Whether the filesystem is case-insensitive.
     pub ignores_case: bool,
@@ -155,8 +159,8 @@ struct Tasks {
 }
 
 impl LogManager {
-    /// Opens the logs of a locked data directory: recovers them, writes what it keeps to a fresh
-    /// journal file, syncs that, and starts the tasks.
+    /// Opens the logs of a locked data directory: recovers them, writes the surviving operations to a fresh journal
+    /// file, syncs that file, and starts the tasks.
     pub async fn open(
         env: &Env,
         dir: &Path,
@@ -165,7 +169,7 @@ impl LogManager {
         Self::open_with_progress(env, dir, options, Arc::default()).await
     }
 
-    /// As [`LogManager::open`], counting into `progress`.
+    /// Like [`LogManager::open`], and reports to `progress`.
     pub async fn open_with_progress(
         env: &Env,
         dir: &Path,
@@ -230,8 +234,8 @@ impl LogManager {
         Ok((manager, recovered.report))
     }
 
-    /// Creates a partition's log: one journal record, no directory, no file. It may be used at
-    /// once; whatever depends on its existence follows the record in the journal.
+    /// Creates a partition's log. This only queues one journal record, and creates no directory or file. The log may be
+    /// used at once, because every operation on it follows that record in the journal.
     pub fn create(
         &self,
         key: PartitionKey,
@@ -298,9 +302,8 @@ impl LogManager {
         self.logs.lock().by_id.len()
     }
 
-    /// Deletes a partition's log. It refuses appends and reads at once, and its name may be taken
-    /// by another topic at once; the future is ready when a crash cannot bring it back. Its files
-    /// are removed in the background.
+    /// Deletes a partition's log. The log rejects appends and reads at once, and another topic may take its name at
+    /// once. The future completes when the deletion is durable. The files are removed in the background.
     pub async fn delete(&self, topic_id: TopicId, partition: PartitionId) -> Result<(), LogError> {
         let log = self.get(topic_id, partition).ok_or(LogError::NotFound)?;
         log.end_use()?;
@@ -330,7 +333,7 @@ impl LogManager {
         Ok(renamed)
     }
 
-    /// Deletes a log that is out of use.
+    /// Deletes a log that is no longer in use.
     async fn forget(&self, log: &Arc<PartitionLog>) -> Result<(), LogError> {
         let done = {
             let mut logs = self.logs.lock();
@@ -365,8 +368,8 @@ impl LogManager {
         self.shared.upkeep()
     }
 
-    /// Compacts a partition's log now, whatever its dirty ratio. `None` if nothing may be compacted. It completes even
-    /// if the future is dropped.
+    /// Compacts a partition's log now, whatever its dirty ratio. Returns `None` if nothing may be compacted. The
+    /// compaction completes even if the future is dropped.
     pub async fn clean(
         &self,
         topic_id: TopicId,
@@ -394,18 +397,18 @@ impl LogManager {
         self.shared.journal.queue.flush().await;
     }
 
-    /// Syncs everything that is only in the journal, so that its files can be used again.
+    /// Syncs everything that is durable only in the journal, so that the journal's files can be reused.
     pub async fn checkpoint(&self) -> Result<(), LogError> {
         housekeeper::checkpoint_detached(&self.shared, Scope::Journaled).await
     }
 
-    /// [`Self::checkpoint`] of distinct logs alone, for their retention. It frees no journal file.
+    /// Like [`Self::checkpoint`], but only for the given logs, which must be distinct, so that their retention can
+    /// proceed. It frees no journal file.
     pub async fn checkpoint_only(&self, logs: Vec<Arc<PartitionLog>>) -> Result<(), LogError> {
         housekeeper::checkpoint_only(&self.shared, logs).await
     }
 
-    /// Stops: everything is checkpointed, Kafka's checkpoint files are written, the tasks end.
-    /// Appends after this fail.
+    /// Shuts down: checkpoints all logs, writes Kafka's checkpoint files and ends the tasks. Later appends fail.
     pub async fn close(&self) -> Result<(), LogError> {
         self.close_with_broker_epoch(None).await
     }
@@ -429,7 +432,7 @@ impl LogManager {
         self.tasks.closing.send_replace(true);
         let housekeeper = self.tasks.housekeeper.lock().take();
         if let Some(task) = housekeeper {
-            // A panic has ended the process already.
+            // The result is ignored, because a panic would already have ended the process.
             let _ = task.await;
         }
         self.shared.journal.queue.close();
@@ -468,20 +471,21 @@ impl LogManager {
         Some(self.shared.env.clock.now().since(began))
     }
 
-    /// Bytes of disk space that the journal will still take under load.
+    /// The disk space by which the journal may still grow under load, in bytes.
     #[must_use]
     pub fn journal_growth_bytes(&self) -> u64 {
         self.shared.journal.files.growth_bytes()
     }
 
-    /// Reports the free bytes of the data directory's volume. On a filling one, the journal removes its files for bursts.
+    /// Reports the free bytes of the data directory's volume. If the volume is filling up, the journal removes the
+    /// extra files that it keeps for bursts.
     pub fn note_available_space(&self, bytes: u64) {
         if self.shared.journal.files.must_shrink(bytes) {
             self.shared.housekeeper.wake();
         }
     }
 
-    /// Counters since the start, and what is in use now.
+    /// The counters since the start, and the current usage.
     #[must_use]
     pub fn stats(&self) -> LogStats {
         let shared = &*self.shared;

@@ -1,11 +1,12 @@
 //! The corrupt ranges of a log: finding them, remembering them, and reading around them.
 //!
-//! Keeps I2: a follower is sent only batches that were checked, so damage does not spread.
-//! Findings are in memory only; after a restart a read or the scrub finds them again.
+//! Keeps I2: a follower is sent only verified batches, so corruption does not spread. The known corrupt ranges
+//! (findings) are kept only in memory; after a restart, a read or the scrub finds them again.
 //!
-//! - `repair`: puts another replica's batches in the place of a corrupt range.
-//! - `refill`: the same for a range at the end of a closed segment, such as a missing segment.
-//! - `salvage`: drops a range that no replica has. - `lost_markers`: the transactions that have ended in it.
+//! - `repair`: replaces a corrupt range with another replica's batches.
+//! - `refill`: does the same for a range at the end of a closed segment, such as a missing segment.
+//! - `salvage`: drops a range that no replica has.
+//! - `lost_markers`: finds the transactions whose markers were in such a range.
 
 mod lost_markers;
 mod refill;
@@ -22,7 +23,7 @@ use super::{Gate, LogRead, PartitionLog, State};
 use crate::batch::headers;
 use crate::error::{FileError, LogError, ReadError};
 
-/// Corrupt ranges remembered per log. Further ones are found again once these are repaired.
+/// The most corrupt ranges that a log remembers. Further ones are found again once these are repaired.
 const FINDINGS_MAX: usize = 1024;
 
 /// A corrupt range that is not repaired yet.
@@ -38,7 +39,8 @@ pub struct Finding {
     pub is_lost: bool,
     /// The target of a truncation that waits for the repair; it lies inside the range.
     truncation: Option<Offset>,
-    /// Compaction has left the replica that repaired the range no records from `from` up to here.
+    /// The replica that supplied the repair has no records from `from` up to this offset, because compaction removed
+    /// them.
     gap_end: Offset,
 }
 
@@ -64,17 +66,18 @@ impl PartitionLog {
         }
     }
 
-    /// Up to where `damage` is to be repaired: its end, or the target of a truncation that waits.
-    /// Beyond that target the log has diverged, so no other replica may have the records.
+    /// The offset up to which `damage` must be repaired: its end, or the target of a pending truncation. Beyond that
+    /// target the log has diverged, so the records may exist on no other replica.
     #[must_use]
     pub fn repair_end(&self, damage: &Damage) -> Offset {
         self.lock().repair_end(damage)
     }
 
-    /// A corrupt header hides the batches behind it, which a cut would then remove unnoticed. Cutting
-    /// at the start of the damage instead would take committed offsets from a replica that may be elected.
+    /// Fails if the batches just below the truncation target `to` are corrupt. A corrupt header hides the batches after
+    /// it, which the truncation would then remove unnoticed. Truncating at the start of the damage instead would remove
+    /// committed offsets from a replica that may be elected.
     pub(super) fn check_intact_before(&self, to: Offset) -> Result<(), LogError> {
-        // A log that cannot be read at `to` fails the truncation itself.
+        // A read error is ignored here, because the truncation itself fails if the log cannot be read at `to`.
         let near = self.damage_up_to(to, Medium::PageCache).unwrap_or_default();
         let (mut state, mut corrupt) = (self.lock(), None);
         for Damage { offsets, .. } in near {
@@ -153,8 +156,8 @@ impl PartitionLog {
         }
     }
 
-    /// Whether a result of [`Self::read`] needs no [`Self::read_verified`]: its batches hold
-    /// `from`, have no gaps, and have the log's epochs.
+    /// Whether a result of [`Self::read`] can be used without [`Self::read_verified`]: its batches include `from`, have
+    /// no gaps, and match the log's leader epochs.
     #[must_use]
     pub fn is_in_sequence(&self, from: Offset, read: &LogRead) -> bool {
         let (state, mut next) = (self.lock(), from);
@@ -174,8 +177,9 @@ impl PartitionLog {
             || (read.checksums_fit() && self.lock().are_in_place(from, batches))
     }
 
-    /// No batch has a later epoch than the partition's `current` one. If a single batch has, its header
-    /// is corrupt and recovery took the epoch from there: forgets the epoch, and has the batch verified.
+    /// Corrects a leader epoch that is later than the partition's `current` one, which no batch can have. If exactly
+    /// one batch has such an epoch, its header is corrupt and recovery took the epoch from it. The epoch is then
+    /// removed, and a scrub of the segment is requested.
     pub fn reject_later_epoch(&self, current: LeaderEpoch) -> Result<(), FileError> {
         let state = &mut *self.lock();
         let latest = state.epochs.entries().last().copied();
@@ -185,7 +189,8 @@ impl PartitionLog {
         let Some(at) = state.segment_of(start) else {
             return Ok(());
         };
-        // The journal may have appended batches after it, whose epochs the later one has hidden.
+        // Recovery may have appended journaled batches after the corrupt one. The wrong epoch has hidden their epochs,
+        // so they are read again.
         let (mut epochs, mut claims) = (state.epochs.clone(), 0);
         epochs.truncate_end(start);
         for segment in state.segments.range_mut(at..).filter(|s| s.size > 0) {
@@ -205,8 +210,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Runs `walk` on the segment of `offset` until the log has stayed the same meanwhile, and
-    /// records the damage that it collected. `None` if the segment has no batches.
+    /// Runs `walk` on the segment of `offset`, repeating it if the log changed meanwhile, and records the damage that
+    /// it found. Returns `None` if the segment has no batches.
     fn verify_from<T>(
         &self,
         offset: Offset,
@@ -270,7 +275,7 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Checks what no CRC covers of consecutive batches that were read at `from`: their base offsets and epochs.
+    /// Checks the base offsets and leader epochs, which no CRC covers, of consecutive batches that were read at `from`.
     pub(super) fn are_in_place(
         &self,
         from: Offset,

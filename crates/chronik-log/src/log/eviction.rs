@@ -1,7 +1,7 @@
 //! Which records of a tiered log exceed its local retention.
 //!
-//! Absent: whether the store has them. The leader moves the log's start once it knows that, and `retention` then
-//! frees the segments.
+//! Absent: checking that the store has these records. The leader moves the log's start once it knows that, and
+//! `retention` then frees the segments.
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
@@ -20,15 +20,15 @@ const QUIET_MS: RangeInclusive<u64> = 1_000..=10_000;
 /// `local.retention.ms` and `local.retention.bytes`; `None` is unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LocalRetention {
-    /// The age of a segment's newest record, but at least the time since its last append.
+    /// The age limit. A segment's age is that of its newest record, but at least the time since its last append.
     pub ms: Option<u64>,
-    /// What remains without the segment.
+    /// The size limit. A segment is evicted only if at least this many bytes remain without it.
     pub bytes: Option<u64>,
 }
 
 impl PartitionLog {
-    /// The end of the segments that `keep` does not keep, committed or not. With `is_short_of_space`, also those with the oldest
-    /// quarter of the log.
+    /// The end offset of the segments that exceed the retention `keep`, whether or not they are committed. With
+    /// `is_short_of_space`, the segments that hold the oldest quarter of the log are included too.
     #[must_use]
     pub fn evictable(
         &self,
@@ -62,7 +62,8 @@ impl PartitionLog {
         end
     }
 
-    /// About the size of the records with these offsets. A segment counts by its share of these offsets.
+    /// Estimates the size of the records with these offsets. Each segment counts in proportion to its offsets in the
+    /// range.
     #[must_use]
     pub fn bytes_within(&self, offsets: Range<Offset>) -> u64 {
         let state = self.lock();

@@ -1,8 +1,8 @@
 //! Expires the producers that have not written for `producer.id.expiration.ms`.
 //!
-//! The time of a producer's last write survives a restart in the snapshot, and the time during which
-//! the node was down counts. Keeps I7: after a start a producer has one
-//! `producer.id.expiration.check.interval.ms` to retry, whatever the snapshot says.
+//! The time of a producer's last write survives a restart in the snapshot, and the node's downtime counts towards the
+//! expiration. Keeps I7: after a start, a producer has one `producer.id.expiration.check.interval.ms` to retry,
+//! whatever the snapshot says.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use chronik_types::{Durability, Instant};
 
 use super::{Gate, PartitionLog, State};
 
-/// The fraction of the expiration by which a restart may delay an expiry, because of appends that no
-/// snapshot has yet.
+/// A restart may delay an expiry by the expiration divided by this number, because of appends that are in no snapshot
+/// yet.
 const DELAY_FRACTION: i64 = 8;
 
 /// The time after a start in which no producer expires.
@@ -33,7 +33,7 @@ impl Grace {
 }
 
 impl PartitionLog {
-    /// One step of expiry, which holds the lock briefly. Returns whether it was the last.
+    /// Runs one step of expiry, which holds the lock briefly. Returns whether it was the last step.
     pub(crate) fn expire_producers(self: &Arc<Self>, expiration_ms: u64) -> bool {
         let mut state = self.lock();
         if state.gate != Gate::Open {
@@ -43,19 +43,21 @@ impl PartitionLog {
         if !self.drop_expired_producers(&mut state, expiration_ms) {
             return false;
         }
-        // Only rolls and a stop write the snapshots of other logs, and recovery keeps their files' times.
+        // Only journaled logs need a checkpoint here. Other logs write snapshots only at a roll or a stop, and recovery
+        // preserves the modification times of their files.
         let is_journaled = state.class == Durability::QuorumFsync;
         let (now, expiration) = self.now_and_expiration(self.configured_expiration_ms());
         let oldest = now.saturating_sub(expiration / DELAY_FRACTION);
         let needs_checkpoint = match state.producers.is_empty() {
             _ if !is_journaled => false,
-            // Every start would load the expired producers again.
+            // Without an empty snapshot, every start would load the expired producers again.
             true if was_large => {
                 state.require_empty_snapshot();
                 true
             }
             true => false,
-            // Recovery writes journaled appends again, which makes them look new.
+            // An old snapshot is renewed, because recovery writes journaled appends again, which makes their producers
+            // look recent.
             false => state.snapshots.require_if_older(oldest),
         };
         if needs_checkpoint {
@@ -70,7 +72,7 @@ impl PartitionLog {
         self.has_large_producer_state(&self.lock())
     }
 
-    /// Returns whether every producer was checked.
+    /// Removes expired producers. Returns whether every producer was checked.
     pub(super) fn drop_expired_producers(&self, state: &mut State, expiration_ms: u64) -> bool {
         let (now, expiration) = self.now_and_expiration(expiration_ms);
         let is_in_grace = match state.grace {
@@ -92,7 +94,8 @@ impl PartitionLog {
         self.shared.upkeep().producer_expiration_ms
     }
 
-    /// Both in ms. While the clock is not trusted the time is 0, at which nothing is old.
+    /// Returns the current time and the expiration, both in ms. While the clock is not trusted, the time is 0, so
+    /// nothing expires.
     fn now_and_expiration(&self, expiration_ms: u64) -> (i64, i64) {
         let expiration = i64::try_from(expiration_ms);
         let now = self.shared.env.clock.trusted_wall().unwrap_or_default();

@@ -1,17 +1,22 @@
-//! Tells a gap that compaction has left between two segments from a segment that is missing or cut short (I13).
+//! Distinguishes a gap that compaction has left between two segments from a segment that is missing or cut short (I13).
 //!
-//! A segment begins where the log ended, so the last batch of a closed segment ends at the next one's base offset.
-//! Only a rewrite changes that, and it first lists its result in the partition's `segment-gaps`:
+//! A new segment begins at the log end offset, so the last batch of a closed segment ends at the next segment's base
+//! offset. Only a rewrite changes that, and it first lists the rewritten segment in the partition's `segment-gaps`:
 //!
 //! ```text
 //! 0                                            the version
 //! <base offset> <bytes> <next base offset>     a segment that may end in a gap; outdated lines do no harm
 //! <CRC-32C of the lines above, in hexadecimal>
 //! ```
-//! Any other gap is a corrupt range, which another replica fills. That includes all gaps of a log whose file is gone or
-//! empty, because whatever removed it may have removed segments too. Below level 21 the log may be older than the file, so a
-//! start lists its gaps. Absent: the gaps are also accepted if the file is corrupt, as a crash can leave it. A truncation into
-//! a gap, followed by a roll, counts as a corrupt range until another replica has confirmed the gap.
+//! Any other gap is a corrupt range, which another replica fills. That includes all gaps of a log whose file is missing
+//! or
+//! empty, because whatever removed the file may have removed segments too. Below feature level 21, the log may have
+//! been
+//! compacted before the file existed, so a start lists its gaps as valid. Absent: the gaps are also accepted if the
+//! file is
+//! corrupt, as a crash can leave it. A truncation into a gap, followed by a roll, counts as a corrupt range until
+//! another
+//! replica has confirmed the gap.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -32,7 +37,8 @@ use crate::batch::checksum;
 use crate::error::FileError;
 
 pub(crate) const FILE_NAME: &str = "segment-gaps";
-/// The log may start inside a batch, so a stand-in for its first segment begins this many offsets earlier.
+/// The log may start inside a batch, so the placeholder for a missing first segment begins this many offsets before the
+/// log start offset.
 const BATCH_OFFSETS_MAX: i64 = 1 << 26;
 
 /// A closed segment and its successor.
@@ -52,7 +58,7 @@ pub(super) struct Gaps {
     has_file: bool,
     /// Whether the file has bytes, but no valid list.
     is_corrupt: bool,
-    /// Whether recovery has missed the first segment, which no compaction removes.
+    /// Whether recovery found the first segment missing. Compaction never removes that segment.
     lacks_first_segment: bool,
     /// Whether the next checkpoint syncs the file.
     pub(super) is_unsynced: bool,
@@ -72,7 +78,7 @@ impl State {
         })
     }
 
-    /// Whether a gap behind a closed segment shows damage, unless it is listed.
+    /// Whether an unlisted gap after a closed segment proves corruption.
     pub(super) fn knows_its_gaps(&self) -> bool {
         let gaps = &self.directory.gaps;
         gaps.listed.is_some() || !(gaps.has_file || self.may_have_gaps())
@@ -87,14 +93,14 @@ impl State {
             .listed
             .as_ref()
             .is_some_and(|listed| listed.contains(&bounds));
-        // A segment begins behind a gap that is too long for its index.
+        // A new segment is also started after a gap that is too long for the previous segment's index.
         let is_out_of_reach = !self.segments[at].can_hold(bounds.next.plus(BATCH_OFFSETS_MAX));
         let is_required =
             self.knows_its_gaps() && !is_listed && !is_out_of_reach && bounds.next > self.log_start;
         (is_required && !BrokenVariant::MissingSegmentIgnored.is_active()).then_some(bounds.next)
     }
 
-    /// An empty first segment is as old as its successor, so that it does not hold up retention.
+    /// Gives an empty first segment the age of its successor, so that it does not hold up retention.
     pub(super) fn date_stand_in(&mut self) {
         if let Some(next) = self.segments.get(1).filter(|_| self.segments[0].size == 0) {
             let time = next
@@ -105,7 +111,8 @@ impl State {
         }
     }
 
-    /// Recovery has read where the last batch of each segment ends.
+    /// Records the gaps between segments for a later check. `ends` holds the end offset of each segment's last batch,
+    /// as read by recovery.
     pub(super) fn note_segment_ends(&mut self, ends: &[Option<Offset>]) {
         for (at, end) in ends.iter().enumerate() {
             if let (Some(end), Some(bounds)) = (*end, self.bounds_of(at))
@@ -118,7 +125,8 @@ impl State {
 }
 
 impl PartitionLog {
-    /// Reads the list. Missing first segments get an empty stand-in, so that the log start offset does not pass them.
+    /// Reads the list of gaps. Missing first segments get an empty placeholder segment, so that the log start offset
+    /// does not pass them.
     pub(super) fn load_gaps(
         &self,
         state: &mut State,
@@ -182,7 +190,8 @@ impl PartitionLog {
         }
     }
 
-    /// Gives a compacted log without a valid list one: with all of its gaps, or with none.
+    /// Creates the list for a compacted log that has no valid one. The new list has either all of the log's gaps or
+    /// none.
     fn replace_list(self: &Arc<Self>, state: &mut State) {
         let gaps = &state.directory.gaps;
         let is_required = self.shared.integrity.requires_gaps.load(Ordering::Relaxed);
@@ -193,7 +202,7 @@ impl PartitionLog {
         let accepted = (0..state.segments.len()).filter(|_| !is_removed);
         let listed: BTreeSet<_> = accepted.filter_map(|at| state.bounds_of(at)).collect();
         state.directory.gaps.listed = Some(listed.clone());
-        // Otherwise the next start decides again.
+        // If the write fails, the next start decides again.
         if self.store_gaps(state, listed).is_ok() {
             (
                 state.directory.gaps.is_unsynced,
@@ -203,15 +212,17 @@ impl PartitionLog {
         }
     }
 
-    /// Called when the only segment is closed: a compacted log has no gap between segments yet.
+    /// Writes an empty list when the log's only segment is closed, at which point a compacted log has no gap between
+    /// segments yet.
     pub(super) fn begin_gaps(&self, state: &mut State) {
         if state.may_have_gaps() && self.shared.integrity.stores_gaps.load(Ordering::Relaxed) {
-            // Compaction on a full disk then finds its block allocated.
+            // This allocates the file's block now, so that compaction can write the list on a full disk.
             let _ = self.store_gaps(state, BTreeSet::new());
         }
     }
 
-    /// Records durably that a segment may end in a gap. The caller holds the cleaner's lock, and writes no such segment before.
+    /// Records durably that a segment may end in a gap. The caller holds the cleaner's lock, and must call this before
+    /// it installs such a segment.
     pub(super) async fn allow_gap(&self, bounds: SegmentBounds) -> Result<(), FileError> {
         let (path, file, _) = {
             let mut state = self.lock();
@@ -229,7 +240,7 @@ impl PartitionLog {
             let reason = FileError::new("sync", &path, e).to_string();
             self.shared.env.exit.fatal(ExitCode::Storage, &reason).await;
         }
-        // The file may be new.
+        // The directory is synced too, because the file may be new.
         let synced = self.shared.env.disk.sync_dir(&self.dir).await;
         synced.map_err(|e| FileError::new("sync", &self.dir, e))
     }
@@ -240,7 +251,7 @@ impl PartitionLog {
         state: &mut State,
         listed: BTreeSet<SegmentBounds>,
     ) -> Result<Written, FileError> {
-        // An older release would leave a list outdated, so until then the file has none.
+        // An older release would not update the list, so the file holds no list until the feature level enables it.
         let is_enabled = self.shared.integrity.stores_gaps.load(Ordering::Relaxed);
         let text = if is_enabled {
             encode(&listed)

@@ -1,7 +1,7 @@
 //! Appends batches of another cluster at their own offsets, as the partition's leader.
 //!
-//! The batches may leave gaps. An empty batch is written at the start of a gap that begins an import, since a
-//! follower learns where a leader epoch starts from the batches alone, and of one that is too long for a
+//! The batches may leave gaps. An empty batch is written at the start of two kinds of gap: a gap that begins an import,
+//! because a follower learns where a leader epoch starts from the batches alone, and a gap that is too long for a
 //! segment's index. Absent: checks of the records and of their producers, which the caller makes.
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::{Appended, PartitionLog, State};
 use crate::batch::{Assignment, Batches, Header, headers};
 use crate::error::AppendError;
 
-/// Half of what a segment's index reaches.
+/// Half of the offset range that a segment's index can address.
 const GAP_MAX: i64 = 1 << 30;
 
 /// Batches to append at their own offsets.
@@ -27,7 +27,7 @@ pub struct AppendImported {
     pub now: Timestamp,
     /// Replaces the leader epoch of every batch.
     pub leader_epoch: LeaderEpoch,
-    /// Where the log must end; `None` for any end.
+    /// The log end offset that the caller expects; `None` accepts any.
     pub expected_end: Option<Offset>,
     /// Where the other cluster's log starts. If that is beyond this log's end, the markers of the
     /// transactions that are open here may be lost, so those transactions are aborted.
@@ -37,8 +37,8 @@ pub struct AppendImported {
 }
 
 impl PartitionLog {
-    /// The result ends at the log's new end, and spans as many offsets as records were appended. If the disk
-    /// refuses a part of the batches, that end is before theirs.
+    /// Appends the batches. The returned range ends at the new log end offset, and spans as many offsets as records
+    /// were appended. If only some of the batches could be written, it ends before the last batch does.
     pub fn append_imported(
         self: &Arc<Self>,
         mut import: AppendImported,
@@ -83,7 +83,8 @@ impl PartitionLog {
         batches: &Bytes,
         placed: &[(usize, Header)],
     ) -> Result<(), AppendError> {
-        // An empty batch stands in for the last deleted offset of an emptied source. An abort marker may need that offset.
+        // For a source whose records were all deleted, a single empty batch represents the last deleted offset. An
+        // abort marker may need that offset instead.
         if let [(_, filler)] = placed
             && (filler.count, filler.last_offset_delta) == (0, 0)
             && filler.next_offset() <= import.source_start

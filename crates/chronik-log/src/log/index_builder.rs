@@ -7,7 +7,8 @@ use chronik_types::Offset;
 use crate::batch::Header;
 use crate::index::{OffsetEntry, TimeEntry};
 
-/// Consecutive entries that a stored index may lack: a restart shifts where entries are made.
+/// How many consecutive entries a stored index may lack, because a restart shifts the positions at which entries are
+/// added.
 const MISSING_MAX: usize = 2;
 
 /// The indexes that appending the same batches would have made.

@@ -6,9 +6,9 @@
 //! restore:  sync the new log ─► rename it to `-stray` ─► old recovery point in the journal ─► rename back ─► load
 //! ```
 //!
-//! Each step is durable before the next. After a crash, a `-stale` directory with `log-end` is an old log;
-//! if the partition's own directory is missing then, its log is empty, whatever the journal says.
-//! `log-end` has what the journal would have for the old log:
+//! Each step is durable before the next. After a crash, a `-stale` directory with `log-end` is an old log. If the
+//! partition's own directory is missing at that point, its log is empty, whatever the journal says. `log-end` holds the
+//! state that the journal would hold for the old log:
 //!
 //! ```text
 //! 0                                                  the format's version
@@ -16,7 +16,8 @@
 //! <checksum>                                         the CRC-32C of the lines above, in hexadecimal
 //! ```
 //!
-//! Keeps I1: either log may become the last copy. Absent: when to rebuild (`chronik-replication`).
+//! Keeps I1: either log may turn out to be the last replica of its records. Absent: when to rebuild
+//! (`chronik-replication`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -43,7 +44,7 @@ use crate::shared::remover::move_directory;
 
 const FILE: &str = "log-end";
 const SUFFIX: &str = "-stale";
-/// So that the directory's name has at most 255 bytes.
+/// The topic name is cut to this length, so that the directory's name has at most 255 bytes.
 const TOPIC_BYTES_MAX: usize = 200;
 
 /// The contents of `log-end`.
@@ -53,7 +54,7 @@ struct Extent {
     end: RecoveryPoint,
 }
 
-/// What the files of a log become when it is emptied.
+/// How the files of a log are kept when the log is emptied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum KeptAs {
     OldLog,
@@ -65,7 +66,7 @@ impl PartitionLog {
     /// stays. The caller appends nothing meanwhile.
     pub async fn begin_rebuild(self: &Arc<Self>) -> Result<(), LogError> {
         let log = Arc::clone(self);
-        // The gate must open again even if the caller goes away.
+        // This runs detached, because the gate must open again even if the caller is cancelled.
         detached(async move {
             if !log.cleanup_offsets().has_old_log {
                 log.empty_and_keep(KeptAs::OldLog).await?;
@@ -75,7 +76,7 @@ impl PartitionLog {
         .await
     }
 
-    /// Deletes the old log. The caller has synced the new one, which has everything that is committed.
+    /// Deletes the old log. The caller has synced the new log, which has all committed records.
     pub async fn finish_rebuild(&self) -> Result<(), LogError> {
         if !self.cleanup_offsets().has_old_log {
             return Ok(());
@@ -94,9 +95,9 @@ impl PartitionLog {
         Ok(self.shared.remover.rename_for_deletion(&self.old_name())?)
     }
 
-    /// Gives up a rebuild, and returns whether the old log has taken the place of the new one. It does
-    /// unless it is unusable or the new log has overtaken it. The other log becomes a stray directory.
-    /// The caller appends nothing meanwhile.
+    /// Abandons a rebuild, and returns whether the old log has replaced the new one. The old log is restored unless it
+    /// is unusable or the new log has overtaken it. The log that is not used becomes a stray directory. The caller
+    /// appends nothing meanwhile.
     pub async fn restore_old_log(self: &Arc<Self>) -> Result<bool, LogError> {
         if !self.cleanup_offsets().has_old_log {
             return Ok(false);
@@ -126,14 +127,14 @@ impl PartitionLog {
         (dir, files.iter().map(|file| file.len).sum())
     }
 
-    /// The last leader epoch and the end of the log that this replica would lead with, which during a
-    /// rebuild may be the old one. The epoch is `None` if it is not known, as in a log that was reset.
+    /// The last leader epoch and the end offset of the log that this replica would use as leader. During a rebuild,
+    /// that may be the old log. The epoch is `None` if it is not known, as in a log that was reset.
     pub fn end_as_leader(&self) -> Result<(Option<LeaderEpoch>, Offset), LogError> {
         let extent = match self.cleanup_offsets().has_old_log {
             true => self.read_extent()?.filter(|old| !self.has_overtaken(*old)),
             false => None,
         };
-        // If all records were deleted, the epoch of the last one begins at the log's end.
+        // If all records were deleted, the last record's epoch is stored as starting at the log end offset.
         let last = |epochs: &LeaderEpochs, start: Offset, end: Offset| {
             let offset = Offset::new(end.get() - 1).max(start);
             (epochs.epoch_at(offset).filter(|_| end > Offset::ZERO), end)
@@ -164,7 +165,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Recovery has found an old log.
+    /// Records that recovery has found an old log.
     pub(crate) fn note_old_log(&self) {
         self.lock().cleaning.has_old_log = true;
     }
@@ -176,7 +177,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// A partial copy that ends below its removal offset lacks too many keys to be preferred.
+    /// Whether the new log is further along than the old one. A new log that ends below its removal offset lacks too
+    /// many keys to be preferred.
     fn has_overtaken(&self, old: Extent) -> bool {
         let (start, end) = (self.offsets().log_start, self.offsets().log_end);
         end > start.max(old.end.offset) && end >= self.cleanup_offsets().removal
@@ -230,7 +232,7 @@ impl PartitionLog {
             }
             self.forget_directory(&mut state);
         }
-        // Only then may a state record say that the log is empty.
+        // The rename must be durable before a state record in the journal may say that the log is empty.
         self.sync_root().await;
         let mut state = self.lock();
         state.check_busy()?;
@@ -260,7 +262,8 @@ impl PartitionLog {
             journaled
         };
         done.await.map_err(|_| LogError::Closed)?;
-        // The journal now describes the old log, so a failure is left to the next start.
+        // The journal now describes the old log, so after a failure the node exits and the next start completes the
+        // restore.
         let renamed = {
             let state = self.lock();
             state.check_busy()?;
@@ -282,7 +285,8 @@ impl PartitionLog {
         }
     }
 
-    /// Reads the directory as a start would, and goes on with that state. False if the node lacks a file descriptor for that.
+    /// Recovers the directory as a start would, and continues with that state. Returns false if the node lacks a file
+    /// descriptor for that.
     fn load(self: &Arc<Self>, journaled: JournalState) -> Result<bool, String> {
         let mut traced = Traced::new(journaled.name.clone(), journaled.class);
         traced.state = Some(journaled);
@@ -308,13 +312,14 @@ impl PartitionLog {
         state.changes.lowest_cut = Some(Offset::ZERO);
         self.list_dirty(&mut state);
         state.check_invariants();
-        // The file means nothing in this directory.
+        // `log-end` has no meaning in the partition's own directory.
         let _ = self.remove_if_there(FILE);
         self.shared.cleaner.add_candidate(self.id(), self);
         Ok(true)
     }
 
-    /// The directory has another name now, and an old log exists. Ends a compaction that is under way.
+    /// Resets the state after the directory was renamed, and notes that an old log exists. This also aborts a running
+    /// compaction.
     fn forget_directory(&self, state: &mut State) {
         state.directory.is_made = false;
         state.changes.generation += 1;
@@ -345,7 +350,7 @@ impl PartitionLog {
         self.shared.layout.partition(&self.old_name())
     }
 
-    /// Syncs the names of the partitions' directories. A failure ends the process.
+    /// Syncs the directory that contains the partitions' directories. A failure ends the process.
     pub(super) async fn sync_root(&self) {
         let root = &self.shared.layout.root;
         if let Err(e) = self.shared.env.disk.sync_dir(root).await {
@@ -369,8 +374,8 @@ impl State {
     }
 }
 
-/// Before logs are recovered: the partitions that have an old log. Empties what the journal says of
-/// those without a directory, and removes old logs whose deletion had begun.
+/// Returns the partitions that have an old log; runs before logs are recovered. If such a partition has no directory of
+/// its own, its journaled state is cleared. Also removes old logs whose deletion had begun.
 pub(crate) fn find_old_logs(
     shared: &Shared,
     partitions: &mut BTreeMap<LogId, Traced>,
@@ -405,7 +410,7 @@ pub(crate) fn find_old_logs(
             *traced = Traced::new(traced.name.clone(), traced.class);
         }
     }
-    // A later replica of the partition must not take one of these for its own.
+    // The remaining old logs become strays, so that a later replica of the partition does not mistake one for its own.
     for name in names {
         keep_as_stray(shared, &name)?;
     }

@@ -1,4 +1,4 @@
-//! Which partition a directory holds, by its name and its `partition.metadata`.
+//! Identifies the partition that a directory holds, by its name and its `partition.metadata`.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use super::{OWNER_FILE, PartitionKey};
 use crate::journal::record::LogId;
 
 impl PartitionKey {
-    /// `None` if the directory `name` in `root` is no partition's, or does not say whose.
+    /// Returns `None` if the directory `name` in `root` is not a partition directory, or does not identify its topic.
     pub(crate) fn of_directory(disk: &dyn Disk, root: &Path, name: &str) -> Option<Self> {
         let (topic, partition) = name.rsplit_once('-')?;
         let partition = PartitionId::new(partition.parse().ok()?);

@@ -26,7 +26,7 @@ use crate::batch::{HEADER_BYTES, Header, headers};
 use crate::error::{FileError, ReadError};
 use crate::index::{OffsetEntry, WrittenPart};
 
-/// The least that is read at once while looking for the first batch.
+/// The fewest bytes that are read at once while searching for the first batch.
 const SCAN_BYTES_MIN: u64 = 16 << 10;
 /// How many readers' file positions a log remembers.
 const MARKS_MAX: usize = 8;
@@ -36,7 +36,7 @@ const MARKS_MAX: usize = 8;
 pub struct LogRead {
     /// Whole batches, verbatim; the first may begin before the offset asked for.
     pub batches: Bytes,
-    /// The offset after the last record in it, or the one asked for if it is empty.
+    /// The offset after the last returned record, or the requested offset if there is none.
     pub next_offset: Offset,
 }
 
@@ -48,7 +48,7 @@ impl LogRead {
         headers(batches).all(|(at, header)| header.checksum_fits(&batches[at..at + header.size]))
     }
 
-    /// The same without the empty batches behind the first batch.
+    /// Removes the empty batches after the first batch.
     #[must_use]
     pub fn for_consumer(self) -> Self {
         without_empty_batches(self)
@@ -66,7 +66,7 @@ impl LogRead {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mark {
     next: Offset,
-    /// The segment, and the position in it.
+    /// The base offset of the segment that `position` refers to.
     base: Offset,
     position: u64,
     generations: (u64, u64),
@@ -81,9 +81,9 @@ struct ReadPosition {
     start: Start,
     generations: (u64, u64),
     next_base: Option<Offset>,
-    /// Exclusive: no batch of the segment reaches beyond.
+    /// The segment's end offset (exclusive). None of its batches reaches beyond it.
     end: Offset,
-    /// Whether the last batch must end there.
+    /// Whether the last batch must end exactly at `end`.
     must_reach_end: bool,
 }
 
@@ -101,10 +101,10 @@ enum Start {
 #[derive(Clone, Copy)]
 struct Wanted {
     bytes_max: usize,
-    /// Exclusive.
+    /// The offset at which the read ends (exclusive).
     upto: Offset,
     at_least_one: bool,
-    /// Whether it may wait for the disk.
+    /// Whether the read may wait for the disk.
     may_wait: bool,
     omits_empty_batches: bool,
 }
@@ -121,7 +121,7 @@ impl Wanted {
 /// Why there is nothing to return.
 enum Missed {
     Failed(ReadError),
-    /// It would have to wait for the disk.
+    /// The data is not in the page cache, and the read may not wait for the disk.
     NotResident,
 }
 
@@ -191,8 +191,8 @@ impl PartitionLog {
         }
     }
 
-    /// [`Self::read_for_consumer`] if all of it is in the page cache. After `None` the caller reads
-    /// on a thread that may block.
+    /// Like [`Self::read_for_consumer`], but returns `None` unless all the data is in the page cache. The caller then
+    /// reads on a thread that may block.
     pub fn read_resident(
         &self,
         from: Offset,
@@ -210,7 +210,7 @@ impl PartitionLog {
         self.read_if_resident(from, wanted)
     }
 
-    /// [`Self::read`] of at least one batch, if all of it is in the page cache.
+    /// Like [`Self::read`] with `at_least_one`, but returns `None` unless all the data is in the page cache.
     pub fn read_resident_for_follower(
         &self,
         from: Offset,
@@ -266,7 +266,7 @@ impl PartitionLog {
                 if state.generations() != generations {
                     continue;
                 }
-                // An empty read may have skipped empty batches, or ended inside a batch.
+                // An empty read leaves no mark, because it may have skipped empty batches, or ended inside a batch.
                 if let Ok(Some((read, position))) = &read
                     && !read.batches.is_empty()
                 {
@@ -358,7 +358,8 @@ impl PartitionLog {
                     size: segment.size,
                 };
                 let position = scan.position_of(segment.base, entry)?;
-                // With a known corrupt range, the batch may be what is wrong rather than the entry.
+                // A rejected index entry causes a scrub, unless the log has a known corrupt range: then the batch may
+                // be wrong rather than the entry.
                 if entry.is_some() && position == 0 && self.lock().findings.is_empty() {
                     self.request_scrub(segment.base);
                 }
@@ -374,7 +375,7 @@ impl PartitionLog {
             let mut at = 0;
             let first = loop {
                 match Header::parse(&bytes[at..]) {
-                    // No CRC covers the base offset, and a lower one would have the batch skipped.
+                    // No CRC covers the base offset, and a corrupt lower one would make the read skip the batch.
                     Some(header) if Some(header.base_offset) < reached => {
                         return Err(segment.corrupt(position + at as u64));
                     }
@@ -483,7 +484,7 @@ impl State {
 fn whole_batches(bytes: Bytes, bytes_max: usize, from: Offset, upto: Offset) -> LogRead {
     let (mut end, mut next_offset) = (0, from);
     for (at, header) in headers(&bytes) {
-        // The CRC does not cover the base offset; a corrupt one must not take the reader back.
+        // The CRC does not cover the base offset, and a corrupt one must not move the reader backwards.
         let goes_back = header.next_offset() <= next_offset;
         if at + header.size > bytes_max || header.next_offset() > upto || goes_back {
             break;
@@ -497,7 +498,7 @@ fn whole_batches(bytes: Bytes, bytes_max: usize, from: Offset, upto: Offset) -> 
     }
 }
 
-/// Removes the empty batches behind the first batch. Copies only if there are any.
+/// Removes the empty batches after the first batch. Copies only if there are any.
 fn without_empty_batches(read: LogRead) -> LogRead {
     let is_kept = |(at, header): &(usize, Header)| *at == 0 || header.count > 0;
     if headers(&read.batches).all(|batch| is_kept(&batch)) {

@@ -1,10 +1,9 @@
-//! A log after a stop: cut at its recovery point, then redone from the journal.
+//! Recovers a log after a stop: truncates it at its recovery point, then replays the journal.
 //!
-//! The operations are first played in the order of their numbers on offsets alone (a truncation
-//! takes back appends before it), which leaves where to cut and which appends survive; only those
-//! are read and written. What is kept goes into the new journal under new numbers.
-//! Reads a bounded amount: the tail of one segment behind its last index entry, and the batches
-//! since the last producer snapshot.
+//! The journal's operations are first applied in order to offsets alone; a truncation cancels the appends before it.
+//! This yields where to truncate and which appends survive, and only those appends are read and written. The surviving
+//! operations go into the new journal under new numbers. Recovery reads a bounded amount: the tail of one segment after
+//! its last index entry, and the batches since the last producer snapshot.
 
 mod compacted;
 mod leader_epochs;
@@ -38,7 +37,7 @@ use crate::producers::Producers;
 /// A smaller segment has no index entry with the default `index.interval.bytes`.
 const INDEXED_BYTES_MIN: u64 = 4096;
 
-/// Whether a directory's name is one of a partition.
+/// Whether a name has the form of a partition directory's name.
 pub(crate) fn is_partition_dir(name: &str) -> bool {
     name.rsplit_once('-')
         .is_some_and(|(_, number)| number.parse::<u32>().is_ok())
@@ -52,15 +51,15 @@ pub(crate) fn dir_name_of(topic: &TopicName, partition: PartitionId) -> String {
 /// Why a log stays offline.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Loss {
-    /// The journal had this operation and it is gone.
+    /// The operation with this number is missing from the journal.
     Operation(u64),
-    /// The journal has a hole and nothing behind it shows that this log was not in it.
+    /// The journal has a corrupt range, and nothing after it proves that the range held no operation of this log.
     Unproven,
     /// A file ends before the recovery point.
     ShortFile {
-        /// Its name.
+        /// The file's name.
         file: String,
-        /// Its bytes.
+        /// The file's size.
         bytes: u64,
         /// The bytes that were durable.
         durable: u64,
@@ -74,7 +73,7 @@ pub enum Loss {
     },
     /// The filesystem ignores case, and its directory belongs to the partition with this name.
     SharedDirectory(String),
-    /// It was offline before.
+    /// The log was already offline at an earlier start.
     Before,
 }
 
@@ -110,7 +109,7 @@ impl fmt::Display for Loss {
     }
 }
 
-/// An append that no later operation took back.
+/// An append that no later operation has undone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Surviving {
     pub(crate) base_offset: Offset,
@@ -119,23 +118,24 @@ pub(crate) struct Surviving {
     pub(crate) upto: Option<Offset>,
 }
 
-/// What the journal says a log should be.
+/// The state to which a log is recovered, according to the journal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Found {
     pub(crate) state: JournalState,
-    /// Where the files are cut before the survivors are appended.
+    /// The offset at which the files are truncated before the surviving appends are written.
     cut: Offset,
-    /// Whether nothing in the files is of use.
+    /// Whether the contents of the files are discarded entirely.
     empty: bool,
     pub(crate) log_start: Offset,
     pub(crate) appends: Vec<Surviving>,
     epochs: Vec<(LeaderEpoch, Offset)>,
-    /// In a salvage, where the synced records ended. A wrong checksum below is a corrupt range, and not the log's end.
+    /// In a salvage, the offset at which the synced records ended. A wrong checksum below it is a corrupt range, not
+    /// the end of the log.
     salvaged_from: Option<Offset>,
 }
 
 impl Found {
-    /// Plays the operations in order.
+    /// Applies the journal's operations in order.
     pub(crate) fn new(traced: &Traced) -> Self {
         let state = traced.state.clone().unwrap_or_else(|| JournalState {
             name: traced.name.clone(),
@@ -148,7 +148,7 @@ impl Found {
         });
         let mut found = Self {
             cut: state.recovery_point.offset,
-            // What `quorum-memory` wrote without a checkpoint is nowhere but in the files.
+            // A `quorum-memory` log without a checkpoint is not empty, because its appends exist only in its files.
             empty: state.recovery_point.segment.is_none() && state.class == Durability::QuorumFsync,
             log_start: state.log_start,
             appends: Vec::new(),
@@ -195,7 +195,7 @@ impl Found {
         }
     }
 
-    /// Fails if the segment of the recovery point is missing or shorter than what was synced of it.
+    /// Fails if the segment of the recovery point is missing or shorter than its synced size.
     pub(crate) fn check_synced_bytes(
         &self,
         segment: Offset,
@@ -217,7 +217,7 @@ impl Found {
         Ok(())
     }
 
-    /// Payload bytes that will be journaled again, and how many records.
+    /// The payload bytes and the number of records that will be written to the new journal.
     pub(crate) fn size(&self) -> (u64, u64) {
         let bytes = self
             .appends
@@ -243,7 +243,7 @@ impl From<FileError> for Failed {
 }
 
 impl PartitionLog {
-    /// A damaged log: nothing is touched, nothing is served.
+    /// Creates a damaged log in the offline state. It serves nothing, and its files are not touched.
     pub(crate) fn offline(shared: Arc<Shared>, key: PartitionKey, state: &JournalState) -> Self {
         let log = Self::new(shared, key, state.class, LogConfig::default());
         {
@@ -258,8 +258,8 @@ impl PartitionLog {
         log
     }
 
-    /// Recovers a log. `keep` is given every operation that has to be in the new journal, with its
-    /// new number, in order; `fetch` reads a payload from the old one.
+    /// Recovers a log. `keep` is called in order with every operation that has to be in the new journal, and its new
+    /// number. `fetch` reads a payload from the old journal.
     pub(crate) fn recover(
         shared: Arc<Shared>,
         key: PartitionKey,
@@ -295,7 +295,7 @@ impl PartitionLog {
             log.load_epochs(&mut state)?;
         }
         if state.directory.is_own {
-            // Of a log that was reset the file may be left over.
+            // If the log was reset, its cleaner offset file may be stale.
             let cut = if found.empty { Offset::ZERO } else { found.cut };
             log.load_cleaned(&mut state, cut)?;
         }
@@ -303,7 +303,8 @@ impl PartitionLog {
             log.keep_unjournaled_tail(&mut state, found)?;
         }
         log.rebuild_producers(&mut state)?;
-        // The checkpoint that took a snapshot at the log end has also written the indexes.
+        // The checkpoint that took a snapshot at the log end has also written the indexes, so an empty index must be
+        // corrupt.
         if state.snapshot_files.newest == Some(state.log_end)
             && let Some(active) = state.segments.back()
             && active.size > INDEXED_BYTES_MIN
@@ -312,7 +313,7 @@ impl PartitionLog {
             log.request_scrub(active.base);
         }
         let durable_epochs: BTreeSet<_> = state.epochs.entries().iter().copied().collect();
-        // The state comes first: an operation of a log the journal does not know means nothing.
+        // The state record comes first, because the journal ignores operations of a log that it does not know.
         let mut known = log.journal_state(&state);
         known.log_start = found.log_start;
         keep(0, Record::State(known))?;
@@ -321,8 +322,8 @@ impl PartitionLog {
                 log.redo(&mut state, append, fetch, keep, now)?;
             }
         }
-        // One that is not the latest has begun before what was appended since, which knows it; to
-        // assign it again would end those that came later.
+        // Only an epoch newer than the latest is assigned. An older one is already known from the batches appended
+        // since, and assigning it again would remove the later epochs.
         for (epoch, start) in &found.epochs {
             if state.epochs.latest() < Some(*epoch) {
                 state.epochs.assign(*epoch, *start);
@@ -336,7 +337,7 @@ impl PartitionLog {
             }
         }
         if found.log_start > state.log_end {
-            // Only a `quorum-memory` log can have lost what lay below its journaled start.
+            // Only a `quorum-memory` log can end below its journaled log start offset, by losing unsynced records.
             log.apply_reset(&mut state, found.log_start)?;
         }
         state.log_start = state.log_start.max(found.log_start);
@@ -357,7 +358,7 @@ impl PartitionLog {
         Ok(log)
     }
 
-    /// The operations kept for this log are in journal file `sequence`.
+    /// Records that the surviving operations of this log are in journal file `sequence`.
     pub(crate) fn recovered_into(self: &Arc<Self>, sequence: u64) {
         let mut state = self.lock();
         state.journal.is_created = true;
@@ -428,11 +429,11 @@ impl PartitionLog {
         if !may || point.segment.is_some() {
             return Ok(may);
         }
-        // Nothing was ever synced: only the directory itself can say that it is ours.
+        // Nothing was ever synced, so only the directory's owner file can show that it belongs to this log.
         Ok(matches!(self.dir_owner()?, DirOwner::Own))
     }
 
-    /// A segment of which nothing was synced: its bytes are checked, its indexes made again.
+    /// Opens a segment that was never synced. Its bytes are verified later, and its indexes are rebuilt.
     fn open_untrusted(&self, base: Offset, now: Timestamp) -> Result<Segment, FileError> {
         let disk = &*self.shared.env.disk;
         let mut segment = Segment::open(&self.shared, &self.dir, base, now.as_millis())?;
@@ -458,7 +459,7 @@ impl PartitionLog {
             }));
         }
         let size = segment.size.min(point.position);
-        // Index entries beyond the recovery point were never synced, and some before it were not.
+        // Index entries beyond the recovery point were never synced, and some before it may not have been either.
         let disk = &*shared.env.disk;
         let end = point.offset.get() - segment.base.get();
         segment.offsets.retain_checked(disk, |entry| {
@@ -470,7 +471,7 @@ impl PartitionLog {
         if keeps_tail {
             segment.size = size;
         } else if size < segment.size {
-            // Sockets outlive a process that is killed, and the pages that they refer to stay.
+            // The sockets of a killed process outlive it, and may still be sending these pages from a zero-copy read.
             if segment.size - size >= LENT_TAIL_BYTES_MIN
                 && segment.file_to_write(shared)?.is_resident(size, 1)
             {
@@ -481,8 +482,8 @@ impl PartitionLog {
         Ok(segment)
     }
 
-    /// A `quorum-memory` log has batches the journal never saw: scans from the recovery point on,
-    /// through every segment behind it, and cuts at the first bad batch, as Kafka does.
+    /// Recovers the batches of a `quorum-memory` log, which are not in the journal. Scans all segments from the
+    /// recovery point on, and truncates at the first bad batch, as Kafka does.
     fn keep_unjournaled_tail(&self, state: &mut State, found: &Found) -> Result<(), FileError> {
         let point = found.state.recovery_point;
         let first = state
@@ -495,7 +496,8 @@ impl PartitionLog {
         state.log_end = point.offset;
         for at in first..state.segments.len() {
             let base = state.segments[at].base;
-            // Without a recovery point in it, the first segment's name may be lost while a later one has survived.
+            // If the first segment holds no recovery point, its directory entry may be lost while that of a later
+            // segment has survived.
             let is_start = at == first
                 && (base <= state.log_end.max(found.log_start) || found.salvaged_from.is_some());
             let follows = is_start || base == state.log_end;
@@ -511,15 +513,15 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Takes into a segment what its file has behind the bytes believed so far. False if it had
-    /// to be cut.
+    /// Verifies the batches that a segment's file has beyond its trusted size, and adds them to the segment. Returns
+    /// false if the file had to be truncated.
     fn keep_untrusted(
         &self,
         state: &mut State,
         at: usize,
         synced_end: Option<Offset>,
     ) -> Result<bool, FileError> {
-        /// Headers held at a time.
+        /// The most headers that are buffered at a time.
         const NOTES_MAX: usize = 4096;
         let shared = &*self.shared;
         let interval = state.config.index_interval_bytes;
@@ -564,16 +566,16 @@ impl PartitionLog {
         if !is_last {
             unless_out_of_space(segment.finish(shared))?;
         }
-        // A node may have more `quorum-memory` logs than descriptors.
+        // The file is closed, because a node may have more `quorum-memory` logs than file descriptors.
         segment.close_if_clean(shared);
         state.log_end = end;
         state.checkpoints.since_index_sync += good - believed;
         Ok(good == len)
     }
 
-    /// The greatest timestamp of a segment: from its time index and the batches after its last
-    /// entry. Requests a scrub, which rebuilds the indexes, if one of them looks wrong. Returns the offset after its
-    /// last batch, unless a corrupt one hides that.
+    /// Loads the greatest timestamp of a segment from its time index and the batches after the last entry. If an index
+    /// looks wrong, requests a scrub, which rebuilds the indexes. Returns the offset after the segment's last batch, or
+    /// `None` if a corrupt batch hides it.
     pub(super) fn reload_timestamps(
         &self,
         segment: &mut Segment,

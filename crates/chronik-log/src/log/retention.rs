@@ -1,10 +1,10 @@
-//! What may go because of its age or the log's size, where `cleanup.policy` has `delete`; and with
-//! every policy what lies below the log's start.
+//! Deletes segments because of their age or the log's size, if `cleanup.policy` includes `delete`. With any policy, it
+//! also deletes the segments below the log start offset.
 //!
-//! Oldest segments first, stopping at the first that stays; never beyond `upto` (the high
-//! watermark), the recovery point or the producer snapshot. The active segment is closed once all before it go and it
-//! has to go too, and goes itself after the next checkpoint. The new start is durable in the
-//! journal before a file is touched.
+//! Segments are deleted oldest first, stopping at the first that is retained. Deletion never passes `upto` (the high
+//! watermark), the recovery point or the producer snapshot. If all closed segments and the active one have expired, the
+//! active segment is rolled, and deleted after the next checkpoint. The new log start offset is durable in the journal
+//! before any file is removed.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ use super::segment::Segment;
 use super::{Gate, PartitionLog, State};
 use crate::error::LogError;
 
-/// What applying retention did.
+/// The result of applying retention.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Retained {
-    /// Bytes that are gone.
+    /// The bytes that were freed.
     pub freed: u64,
-    /// More is to go once a checkpoint has covered it.
+    /// Whether more segments can be deleted once a checkpoint has covered them.
     pub wants_checkpoint: bool,
-    /// Of the last segment that was deleted.
+    /// The last segment that was deleted.
     pub last: Option<DeletedSegment>,
 }
 
@@ -33,27 +33,26 @@ pub struct DeletedSegment {
     pub reason: &'static str,
     /// The offset after its last record.
     pub end: Offset,
-    /// The timestamp by which its age counts.
+    /// The timestamp from which its age is measured.
     pub newest: Timestamp,
 }
 
-/// The segment that retention takes next.
+/// The segment that retention will delete next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NextDeletion {
-    /// Where the log begins then.
+    /// The log start offset after the deletion.
     pub upto: Offset,
     /// Bytes of the segment.
     pub bytes: u64,
-    /// When its records are too old; may be past. `None` if age does not matter.
+    /// When its records expire, which may be in the past. `None` without `retention.ms`.
     pub due: Option<Timestamp>,
-    /// After how many further bytes the log is too large; `None` if size does not matter.
+    /// How many more bytes the log may grow before the segment is deleted. `None` without `retention.bytes`.
     pub after_bytes: Option<u64>,
 }
 
 impl PartitionLog {
-    /// Applies `retention.ms` and `retention.bytes`: moves the log's start over segments that may
-    /// go, and frees those below it that had to wait for a checkpoint. `upto` is the high watermark
-    /// (exclusive).
+    /// Applies `retention.ms` and `retention.bytes`: advances the log start offset past the expired segments, and
+    /// deletes the segments below it that had to wait for a checkpoint. `upto` is the high watermark (exclusive).
     pub async fn apply_retention(
         self: &Arc<Self>,
         now: Timestamp,
@@ -78,7 +77,8 @@ impl PartitionLog {
                         state.snapshots.require_to_cover(end);
                         retained.wants_checkpoint = true;
                     }
-                    // A full disk is no reason to keep what needs no room to go.
+                    // A full disk may prevent the roll, but the closed segments are still deleted, because that needs
+                    // no space.
                     Err(error) if expired.count > 0 => {
                         tracing::warn!(event = "segment_not_closed", log = self.dir_name, %error, "cannot roll the active segment; retrying later");
                     }
@@ -100,8 +100,8 @@ impl PartitionLog {
         Ok(retained)
     }
 
-    /// Closes the active segment of a compacted log once it has more than `bytes_max`, because compaction
-    /// skips it. Returns whether it did; the segment can then be compacted after a checkpoint.
+    /// Rolls the active segment of a compacted log once it exceeds `bytes_max`, because compaction skips the active
+    /// segment. Returns whether it rolled; the segment can then be compacted after a checkpoint.
     pub fn roll_for_compaction(
         self: &Arc<Self>,
         now: Timestamp,
@@ -119,7 +119,8 @@ impl PartitionLog {
         Ok(true)
     }
 
-    /// For the segment with this offset: the greatest timestamp up to its end, and the bytes of all later segments.
+    /// Returns the greatest timestamp up to the end of the segment that holds `offset`, and the bytes of all later
+    /// segments.
     #[must_use]
     pub fn age_at(&self, offset: Offset) -> Option<(Timestamp, u64)> {
         let state = self.lock();
@@ -149,8 +150,7 @@ impl PartitionLog {
             .sum()
     }
 
-    /// The records that [`Self::apply_retention`] will take next; `None` if they never go by
-    /// themselves.
+    /// The segment that [`Self::apply_retention`] will delete next. Returns `None` if retention never deletes it.
     #[must_use]
     pub fn next_deletion(&self) -> Option<NextDeletion> {
         let mut state = self.lock();
@@ -177,29 +177,28 @@ impl PartitionLog {
     }
 }
 
-/// What may go of a log.
+/// The segments of a log that retention may delete.
 #[derive(Default)]
 struct Expired {
-    /// So many of the oldest segments.
+    /// The number of segments to delete, starting with the oldest.
     count: usize,
-    /// Their bytes.
+    /// The total size of these segments.
     freed: u64,
-    /// The next one is not covered by a checkpoint yet.
+    /// Whether the next expired segment must wait for a checkpoint to cover it.
     wants_checkpoint: bool,
-    /// All closed segments go, and the active one has to.
+    /// Whether all closed segments are deleted, and the active one has expired too.
     with_active: bool,
     last: Option<DeletedSegment>,
 }
 
-/// The time of the newest record; that of the last append where records without a timestamp say
-/// nothing about their age.
+/// The timestamp of a segment's newest record, or the time of its last append if the records have no timestamps.
 pub(super) fn newest(segment: &Segment) -> i64 {
     let told = segment.max_timestamp.filter(|max| max.0 >= 0);
     told.map_or(segment.written_at, |max| max.0)
 }
 
 impl State {
-    /// Requires the producer snapshot that the next segment waits for, if it does.
+    /// Finds the expired segments. If the next one waits for a producer snapshot, also marks that snapshot as required.
     fn expired(&mut self, now: Timestamp, upto: Offset) -> Expired {
         let mut total = self.size_bytes();
         let mut expired = Expired::default();

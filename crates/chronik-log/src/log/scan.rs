@@ -1,4 +1,4 @@
-//! Walking through the batches of one segment, in order.
+//! Scans the batches of one segment in order.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,9 +12,8 @@ use crate::error::FileError;
 use crate::index::{OffsetEntry, TimeEntry};
 use crate::read_ahead::{READ_AHEAD_BYTES, ReadAhead};
 
-/// The batches of a segment as far as they went when it was made: what is appended later lies
-/// behind them, so that no lock is needed to read them. Whoever holds none has to see afterwards
-/// whether the log was truncated.
+/// The batches that a segment had when the scan was created. Later appends lie after them, so reading needs no lock. A
+/// caller that does not hold the lock must check afterwards whether the log was truncated.
 #[derive(Debug)]
 pub(super) struct SegmentScan {
     pub(super) file: Arc<dyn File>,
@@ -44,7 +43,7 @@ impl SegmentScan {
         Ok(0)
     }
 
-    /// Whether the batch that a time index entry names, at or after `position`, has its timestamp.
+    /// Whether the batch that a time index entry points to, at or after `position`, has the entry's timestamp.
     pub(super) fn confirms(
         &self,
         base: Offset,
@@ -59,20 +58,19 @@ impl SegmentScan {
         Ok(is_confirmed)
     }
 
-    /// Visits the headers of whole batches from `position` up to the end, in order, and reads
-    /// little else: a batch's records are skipped, but for the few bytes of a control batch, which
-    /// come with its header. Returns where it stopped.
+    /// Visits the headers of whole batches in order, from `position` to the end, and returns the position at which it
+    /// stopped. Records are skipped, except for the few bytes of a control batch, which are passed with its header.
     pub(super) fn headers(
         &self,
         position: u64,
         visit: impl FnMut(&Header, &[u8]) -> bool,
     ) -> Result<u64, FileError> {
-        /// On a busy disk, reading through such a batch costs less than a wait for the next header.
+        /// On a busy disk, reading through a batch up to this size costs less than a separate read of the next header.
         const READ_THROUGH_MAX: usize = 256 << 10;
         self.headers_reading_through(READ_THROUGH_MAX, position, visit)
     }
 
-    /// [`Self::headers`], which reads ahead only through batches of up to `batch_bytes_max`.
+    /// Like [`Self::headers`], but reads ahead only through batches of up to `batch_bytes_max`.
     pub(super) fn headers_reading_through(
         &self,
         batch_bytes_max: usize,
@@ -81,12 +79,14 @@ impl SegmentScan {
     ) -> Result<u64, FileError> {
         const BLOCK: usize = 4096;
         const READ_MAX: usize = 256 << 10;
-        /// A lookup ends earlier, and reads nothing ahead.
+        /// Read-ahead starts only after this many bytes, so that an offset lookup, which ends sooner, reads nothing
+        /// ahead.
         const LOOKUP_BYTES_MAX: u64 = 128 << 10;
         let (mut bytes, mut read_at) = (Bytes::new(), position);
         let (mut read_ahead, mut small_since) = (ReadAhead::default(), position);
         let mut want = BLOCK;
-        // Bytes read without a gap. Small batches would otherwise cost a wait for the disk per block.
+        // The bytes read without a gap. Reads grow with this count, because small batches would otherwise cost one disk
+        // wait per block.
         let mut contiguous = 0;
         while position < self.size {
             let at = usize::try_from(position - read_at).unwrap_or(usize::MAX);
@@ -105,11 +105,11 @@ impl SegmentScan {
                     want = BLOCK;
                     continue;
                 }
-                // The file was cut meanwhile.
+                // The file was truncated meanwhile.
                 (_, Some(control)) if at == 0 && control.size <= want => return Ok(position),
                 (_, Some(control)) => want = control.size.max(BLOCK),
                 (Some(_), None) => return Ok(position),
-                // Not a header, or the block ends in it.
+                // The bytes are not a header, or the block ends inside the header.
                 (None, None) if at == 0 && !rest.is_empty() => return Ok(position),
                 (None, None) => {}
             }
@@ -151,7 +151,7 @@ impl SegmentScan {
                 used = at + header.size;
             }
             if used == 0 {
-                // Either a batch larger than the chunk or no batch at all.
+                // Either the batch is larger than the chunk, or the bytes are not a batch.
                 let left = self.size - position;
                 match Header::parse(&bytes) {
                     Some(header) if header.size as u64 <= left && header.size > want => {

@@ -22,7 +22,7 @@ pub struct SegmentScrub {
     verifier: Verifier,
     /// `None` after damage, because indexes cannot be built from a corrupt segment.
     indexes: Option<IndexCheck>,
-    /// The greatest timestamp that the log knows of those bytes.
+    /// The greatest timestamp that the log has recorded for the scrubbed bytes.
     max_timestamp: Option<(i64, Offset)>,
     /// Whether an index is unreadable, or the segment is closed and its time index does not end with that timestamp.
     has_wrong_index: bool,
@@ -68,14 +68,14 @@ impl PartitionLog {
         }))
     }
 
-    /// Has a segment scrubbed ahead of its turn.
+    /// Requests a scrub of a segment ahead of its regular turn.
     pub(super) fn request_scrub(&self, base: Offset) {
         self.shared.integrity.request_scrub(self.id(), base);
     }
 }
 
 impl SegmentScrub {
-    /// Verifies about 256 KiB, and returns how many bytes; `None` once the scrub is over.
+    /// Verifies about 256 KiB, and returns the number of bytes verified. Returns `None` once the scrub is over.
     pub fn step(&mut self) -> Result<Option<u64>, ReadError> {
         if self.find_segment(&self.log.lock()).is_none() {
             return Ok(None);
@@ -90,7 +90,7 @@ impl SegmentScrub {
                 }
                 Some(Checked::Damaged(damage)) => {
                     self.indexes = None;
-                    // A second reading, because a truncation or a repair may have come between.
+                    // The range is verified again, because a truncation or a repair may have changed it meanwhile.
                     self.log.locate_damage(damage.offsets.start)?;
                 }
                 None if self.verifier.position > start => break,
@@ -133,7 +133,7 @@ impl SegmentScrub {
         Ok(())
     }
 
-    /// Replaces the indexes; false if the segment has changed.
+    /// Replaces the indexes. Returns false if the segment has changed.
     fn rebuild(&self, mut built: IndexBuilder) -> Result<bool, FileError> {
         let (log, shared) = (&self.log, &*self.log.shared);
         // Most of what was appended during the scrub is read without the lock.

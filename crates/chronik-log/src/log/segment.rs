@@ -1,7 +1,7 @@
 //! One segment of a log: the file of batches and its indexes.
 //!
-//! Invariant: a file that was written stays open until its sync succeeded. Opened lazily; a
-//! descriptor that is only read is kept while at most half of the limit is in use.
+//! Invariant: a file that was written stays open until its sync has succeeded. Files are opened lazily. A descriptor
+//! that is only read is kept while at most half of the descriptor limit is in use.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::log::Shared;
 use crate::transactions::TransactionIndex;
 
-/// What a segment is, for tools.
+/// A summary of a segment, for tools.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SegmentInfo {
     /// The first offset it may hold.
@@ -36,37 +36,38 @@ pub(super) struct Segment {
     pub(super) base: Offset,
     pub(super) path: PathBuf,
     pub(super) size: u64,
-    /// Replaced by a cut, so that a scrub can tell whether the bytes are still those it began with.
+    /// An identity token that a truncation replaces, so that a scrub can detect that the bytes have changed since it
+    /// began.
     pub(super) contents: Arc<()>,
     file: Option<Arc<dyn File>>,
-    /// Written since the last sync began.
+    /// Whether the file was written since the last sync began.
     pub(super) dirty: bool,
     pub(super) offsets: Index<OffsetEntry>,
     pub(super) times: Index<TimeEntry>,
     pub(super) tail: Tail,
-    /// `None` unless it has the marker of an aborted transaction.
+    /// The transaction index. `None` unless the segment has the marker of an aborted transaction.
     pub(super) aborted: Option<Box<TransactionIndex>>,
     /// The greatest timestamp and the last offset of the first batch that has it.
     pub(super) max_timestamp: Option<(i64, Offset)>,
-    /// The greatest timestamp of the first batch, by which its age counts.
+    /// The greatest timestamp of the first batch, from which the segment's age is measured.
     pub(super) first_timestamp: Option<i64>,
-    /// Wall-clock milliseconds when it was begun, or last written before the last start.
+    /// When the segment was created or, if it was recovered, last written before the start, in wall-clock ms.
     pub(super) begun: i64,
-    /// Wall-clock milliseconds of the last append since the last start, else as `begun`: the age of
+    /// The time of the last append in wall-clock ms, or `begun` if there was none since the start. It gives the age of
     /// records without timestamps.
     pub(super) written_at: i64,
     /// Bytes since the last index entry.
     since_index: u64,
-    /// Up to where the disk was asked to begin writing.
+    /// The position up to which writeback was started.
     written_back: u64,
-    /// Up to where sockets may refer to its pages.
+    /// The position up to which sockets may refer to the file's pages, because of zero-copy reads.
     lent_upto: u64,
-    /// Shared with its loans; set by a cut below `lent_upto`.
+    /// A flag shared with the segment's file regions. A truncation below `regions_end` sets it.
     is_invalidated: Option<Arc<AtomicBool>>,
 }
 
-/// So much is written back at a time while a segment grows. A checkpoint would otherwise send all of
-/// it at once, and the journal's syncs would wait behind that.
+/// The bytes that are written back at a time while a segment grows. A checkpoint would otherwise write everything at
+/// once, and the journal's syncs would wait behind it.
 const WRITEBACK_BYTES: u64 = 256 << 10;
 
 /// A writeback that has begun.
@@ -82,7 +83,7 @@ pub(super) fn file_name(base: Offset, suffix: &str) -> String {
 }
 
 impl Segment {
-    /// A segment without files; they appear with the first write.
+    /// Creates a segment without files. The first write creates them.
     pub(super) fn new(dir: &Path, base: Offset, begun: i64) -> Self {
         Self {
             base,
@@ -106,7 +107,7 @@ impl Segment {
         }
     }
 
-    /// The same under other names: a segment being written to take others' place.
+    /// Like [`Self::new`], with `.cleaned` file names, for a segment that is written to replace others.
     pub(super) fn new_cleaned(dir: &Path, base: Offset, begun: i64) -> Self {
         let name = |suffix: &str| dir.join(file_name(base, &format!("{suffix}.cleaned")));
         Self {
@@ -144,7 +145,7 @@ impl Segment {
         Ok(file)
     }
 
-    /// The file for reading: kept open if there is room for that.
+    /// The file for reading. It is kept open unless too many descriptors are in use.
     pub(super) fn file_to_read(&mut self, shared: &Shared) -> Result<Arc<dyn File>, FileError> {
         if !shared.descriptors.are_many() || self.file.is_some() {
             match self.file_to_write(shared) {
@@ -168,7 +169,7 @@ impl Segment {
         self.file.is_some()
     }
 
-    /// Whether nothing of it waits for a sync.
+    /// Whether the segment and its indexes have no unsynced changes.
     pub(super) fn is_synced(&self) -> bool {
         !self.dirty && !self.offsets.is_dirty() && !self.times.is_dirty()
     }
@@ -180,8 +181,8 @@ impl Segment {
         }
     }
 
-    /// Writes whole batches at the end, into the page cache. After an error the file is as it
-    /// was, or the error says that cutting it failed too ([`FileError::is_full`] is false then).
+    /// Writes whole batches at the end of the file, into the page cache. After an error the file is unchanged, unless
+    /// truncating it back has failed too; [`FileError::is_full`] is false in that case.
     pub(super) fn write(&mut self, shared: &Shared, batches: &Batches) -> Result<(), FileError> {
         let file = self.file_to_write(shared)?;
         self.dirty = true;
@@ -193,7 +194,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Begins writing back what has gathered, without waiting.
+    /// Starts writeback once enough pages have accumulated, without waiting for it.
     pub(super) fn write_back_early(&mut self) {
         let whole = self.whole_pages();
         if whole < self.written_back + WRITEBACK_BYTES {
@@ -205,7 +206,7 @@ impl Segment {
         self.written_back = whole;
     }
 
-    /// Writes back the oldest pages that were not yet, about `bytes_max` of them at most.
+    /// Starts writeback of the oldest pages that were not written back yet, up to about `bytes_max`.
     pub(super) fn write_back(&mut self, bytes_max: u64) -> Option<Writeback> {
         let left = self.whole_pages().saturating_sub(self.written_back);
         let bytes = left.min(bytes_max.next_multiple_of(page_bytes()));
@@ -216,18 +217,19 @@ impl Segment {
         Some(Writeback { path, bytes, done })
     }
 
-    /// A sync of all that was written begins.
+    /// Marks the segment as clean, because a sync of everything written so far is starting.
     pub(super) fn set_clean(&mut self) {
         self.dirty = false;
         self.written_back = self.whole_pages();
     }
 
-    /// The last page is left out: the next append would wait for its writeback.
+    /// The size in whole pages. The partial last page is not written back, because the next append would have to wait
+    /// for that.
     fn whole_pages(&self) -> u64 {
         self.size / page_bytes() * page_bytes()
     }
 
-    /// Takes note of a batch written at the end.
+    /// Updates the size, timestamps and indexes for a batch that was written at the end.
     pub(super) fn note(
         &mut self,
         shared: &Shared,
@@ -246,7 +248,7 @@ impl Segment {
             self.max_timestamp = Some((header.max_timestamp, last));
         }
         let position = u32::try_from(self.size).unwrap_or(u32::MAX);
-        // First, because the batch is in the file even if a full disk refuses its index entries.
+        // The size is updated first, because the batch is in the file even if its index entries fail on a full disk.
         self.size += header.size as u64;
         if self.since_index <= interval {
             self.since_index += header.size as u64;
@@ -305,28 +307,29 @@ impl Segment {
         u32::try_from(offset.get() - self.base.get()).unwrap_or(u32::MAX)
     }
 
-    /// Whether `last_offset` can be written relative to the base.
+    /// Whether the indexes can store `last_offset` relative to the base offset.
     pub(super) fn can_hold(&self, last_offset: Offset) -> bool {
         i32::try_from(last_offset.get() - self.base.get()).is_ok()
     }
 
-    /// Bytes below `upto` are lent. What is returned is set if any that were lent are cut off.
+    /// Registers a file region that ends at `upto`. The returned flag is set if a truncation removes bytes of any
+    /// registered region.
     pub(super) fn register_region(&mut self, upto: u64) -> Arc<AtomicBool> {
         self.lent_upto = self.lent_upto.max(upto);
         Arc::clone(self.is_invalidated.get_or_insert_default())
     }
 
-    /// The process before this one may have lent any of it.
+    /// Assumes that the previous process sent the whole segment with zero-copy reads, so that sockets may still refer
+    /// to its pages.
     pub(super) fn count_as_lent(&mut self) {
         self.lent_upto = self.size;
     }
 
-    /// Cuts the file and everything derived from it to `size`; the caller says what the greatest
-    /// timestamp is now.
+    /// Truncates the file and everything derived from it to `size`. The caller must then update the greatest timestamp.
     pub(super) fn cut(&mut self, shared: &Shared, size: u64, end: Offset) -> Result<(), FileError> {
         let file = self.file_to_write(shared)?;
         self.tail = Tail::default();
-        // Only what is committed is lent, so this takes an unclean election, or a recovery.
+        // Regions hold only committed records, so only an unclean election or a recovery truncates into one.
         let cut = if size < self.lent_upto {
             self.lent_upto = size;
             if let Some(is_invalidated) = self.is_invalidated.take() {
@@ -351,8 +354,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Opens the files that are there, believing the first `size` bytes and the index entries
-    /// that point into them.
+    /// Opens a segment's existing files. The size and the index entries are taken as found, without verification.
     pub(super) fn open(
         shared: &Shared,
         dir: &Path,
@@ -376,7 +378,7 @@ impl Segment {
         Ok(segment)
     }
 
-    /// Reads the timestamp of the first batch, by which the segment's age counts.
+    /// Reads the timestamp of the first batch, from which the segment's age is measured.
     pub(super) fn load_first_timestamp(&mut self, shared: &Shared) -> Result<(), FileError> {
         self.first_timestamp = None;
         if self.size > 0 {
@@ -388,7 +390,7 @@ impl Segment {
         Ok(())
     }
 
-    /// The position of the last offset index entry for which `holds`, checked against the log.
+    /// The position of the last offset index entry for which `holds` is true, checked against the log file.
     pub(super) fn seek(
         &mut self,
         shared: &Shared,
@@ -398,7 +400,7 @@ impl Segment {
         self.scan(shared)?.position_of(self.base, entry)
     }
 
-    /// Its batches as far as they go now, to be read without the log's lock.
+    /// Returns a scan of the segment's current batches, which can be read without the log's lock.
     pub(super) fn scan(&mut self, shared: &Shared) -> Result<SegmentScan, FileError> {
         Ok(SegmentScan {
             file: self.file_to_read(shared)?,

@@ -1,13 +1,13 @@
 //! When a log writes producer snapshots, and which of them it keeps. Keeps I7.
 //!
-//! A small state is written under the log's lock: at each roll, and with the indexes at checkpoints. A
-//! large one is written only by the housekeeper's checkpoints, without the lock (`large`), and only
-//! once [`AMORTIZATION`] times its size was appended. No acknowledgement waits for it. Instead, a closed
-//! segment is neither deleted nor compacted before a snapshot has its producers. That snapshot must be
-//! committed, because a truncation removes those above it.
+//! A small snapshot is written under the log's lock: at each roll, and with the indexes at checkpoints. A large one is
+//! written only by the housekeeper's checkpoints, without the lock (`large`), and only once [`AMORTIZATION`] times its
+//! size was appended. No acknowledgement waits for a snapshot. Instead, a closed segment is neither deleted nor
+//! compacted until a snapshot covers its producers. That snapshot must be at a committed offset, because a truncation
+//! removes the snapshots above its target.
 //!
-//! The first snapshot of each segment stays with it, so a truncation replays about one segment. Of the
-//! others, only the newest two stay.
+//! The first snapshot of each segment is kept as long as the segment, so a truncation replays about one segment. Of the
+//! other snapshots, only the newest two are kept.
 
 mod large;
 
@@ -25,32 +25,33 @@ use crate::error::{FileError, unless_out_of_space, unless_refused};
 use crate::index::open_if_there;
 use crate::producers;
 
-/// The bytes of log for each byte of a large snapshot: more means fewer writes and a longer recovery.
+/// The bytes that must be appended for each byte of a large snapshot. A higher value means fewer writes and a longer
+/// recovery.
 const AMORTIZATION: u64 = 8;
-/// A snapshot is large beyond this fraction of `index_sync_bytes`, and beyond [`SMALL_BYTES`].
+/// A snapshot is large if it exceeds both `index_sync_bytes` divided by this number and [`SMALL_BYTES`].
 const SMALL_FRACTION: u64 = 32;
 const SMALL_BYTES: u64 = 512;
 
 /// What has happened to a log since its newest snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
-    /// The size of that snapshot.
+    /// The size of the newest snapshot.
     size: u64,
     appended_bytes: u64,
-    /// When the first of those bytes was appended, in wall-clock ms.
+    /// The time of the first append since the newest snapshot, in wall-clock ms.
     first_append: Option<i64>,
-    /// The next checkpoint writes one whatever its size.
+    /// Whether the next checkpoint must write a snapshot, whatever its size.
     is_required: bool,
-    /// Those below may have wrong transactions, and do not stay with their segments.
+    /// Snapshots below this offset may have wrong transactions, so they are not kept with their segments.
     pub(super) outdated_below: Offset,
-    /// Set once a roll has written no snapshot. A restart or a truncation finds one at this offset,
-    /// unless the disk was too full for it.
+    /// The offset up to which a snapshot covers the producers, tracked only once a roll has skipped its snapshot. A
+    /// restart or a truncation finds a snapshot at this offset, unless the disk was too full for it.
     covered_upto: Option<Offset>,
-    /// The durable ones above `covered_upto`, which are not known to be committed.
+    /// The durable snapshots above `covered_upto`, which are not known to be committed.
     uncommitted: BTreeSet<Offset>,
-    /// The files that pruning has not decided on. `None` until the directory was listed.
+    /// The snapshot files that pruning has neither kept nor removed yet. `None` until the directory was listed.
     undecided: Option<BTreeSet<Offset>>,
-    /// The newest one that pruning has left with its segment.
+    /// The newest snapshot that pruning has kept with its segment.
     last_kept: Option<Offset>,
 }
 
@@ -62,7 +63,7 @@ impl Snapshots {
         }
     }
 
-    /// Requires a snapshot if it lacks an append from before `time`. Returns whether it does.
+    /// Requires a new snapshot if the newest one lacks an append from before `time`. Returns whether that is the case.
     pub(super) fn require_if_older(&mut self, time: i64) -> bool {
         let is_old = self.first_append.is_some_and(|first| first < time);
         self.is_required |= is_old;
@@ -74,18 +75,17 @@ impl Snapshots {
         self.covered_upto.is_none_or(|upto| end <= upto)
     }
 
-    /// Whether that holds already, or will once a durable snapshot is committed.
+    /// Whether [`Self::covers`] holds already, or will hold once a durable snapshot is committed.
     fn will_cover(&self, end: Offset) -> bool {
         self.covers(end) || self.uncommitted.last().is_some_and(|at| end <= *at)
     }
 
-    /// Requires a snapshot unless one will cover the batches below `end`. Returns whether none was
-    /// required before.
+    /// Requires a snapshot unless one will cover the batches below `end`. Returns true if the requirement is new.
     pub(super) fn require_to_cover(&mut self, end: Offset) -> bool {
         !self.will_cover(end) && !std::mem::replace(&mut self.is_required, true)
     }
 
-    /// No truncation goes below `high_watermark`.
+    /// Counts the durable snapshots up to `high_watermark` as committed, because no truncation goes below it.
     pub(super) fn note_committed(&mut self, high_watermark: Offset) {
         if let Some(at) = self.uncommitted.range(..=high_watermark).next_back() {
             self.cover(*at);
@@ -98,13 +98,13 @@ impl Snapshots {
         }
     }
 
-    /// The batches below `end` may go.
+    /// Records that the batches below `end` are no longer needed for the producer state.
     pub(super) fn cover(&mut self, end: Offset) {
         self.covered_upto = self.covered_upto.map(|upto| upto.max(end));
         self.uncommitted.retain(|at| *at > end);
     }
 
-    /// A start, a truncation or a reset has left a newest snapshot of this size.
+    /// Resets the state after a start, a truncation or a reset. `size` is the size of the newest remaining snapshot.
     pub(super) fn note_replaced(&mut self, size: u64) {
         *self = Self {
             size,
@@ -114,7 +114,8 @@ impl Snapshots {
         };
     }
 
-    /// The transactions of the log, which ends at `end`, were derived again.
+    /// Marks the existing snapshots as outdated, because the log's transactions were rebuilt. `end` is the log end
+    /// offset.
     pub(super) fn note_outdated(&mut self, end: Offset) {
         (self.is_required, self.outdated_below) = (true, end);
         (self.undecided, self.last_kept) = (None, None);
@@ -130,17 +131,18 @@ impl Snapshots {
 /// Whether a checkpoint writes a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SnapshotPlan {
-    /// Yes, and the indexes too.
+    /// The checkpoint writes a snapshot and the indexes.
     Write,
-    /// The same, but without the log's lock.
+    /// Like `Write`, but the snapshot is written without the log's lock.
     WriteLarge,
-    /// If it writes the indexes.
+    /// The checkpoint writes a snapshot only if it writes the indexes.
     WithIndexes,
     Skip,
 }
 
 impl PartitionLog {
-    /// Decides for a checkpoint. Requests another checkpoint for a snapshot that this one must leave out.
+    /// Decides whether a checkpoint writes a snapshot. If one is due that this checkpoint must skip, requests another
+    /// checkpoint.
     pub(super) fn plan_snapshot(&self, state: &State, scope: Scope) -> SnapshotPlan {
         // A snapshot of a `quorum-memory` log costs a sync of its active segment.
         let is_synced = scope == Scope::Everything || state.class == Durability::QuorumFsync;
@@ -185,8 +187,8 @@ impl PartitionLog {
         }
     }
 
-    /// Lets retention delete the segments that wait for a snapshot up to `high_watermark`. For a
-    /// follower, whose retention is given a lower offset.
+    /// Lets retention delete the segments that wait for a snapshot up to `high_watermark`. A follower needs this,
+    /// because it applies retention with a lower offset than its high watermark.
     pub fn note_committed(&self, high_watermark: Offset) {
         self.lock().snapshots.note_committed(high_watermark);
     }
@@ -207,7 +209,7 @@ impl PartitionLog {
         if state.snapshot_files.newest == Some(end)
             && let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::ReadWrite)?
         {
-            // It may be synced, and would be no more if it were written again.
+            // The existing file may already be synced, and rewriting it would make it unsynced again.
             return Ok((path, file, 0));
         }
         self.drop_expired_producers(state, self.configured_expiration_ms());
@@ -226,11 +228,11 @@ impl PartitionLog {
         Ok(written)
     }
 
-    /// Removes the snapshots below the newest synced one and below the one that covers the closed
-    /// segments, except for those that stay with a segment.
+    /// Removes the snapshots that are older than both the newest synced one and the one that covers the closed
+    /// segments. Snapshots that are kept with a segment are exempt.
     fn prune_snapshots(&self, state: &mut State) -> Result<(), FileError> {
-        // The newest that is synced stays: should a crash tear those after it, it is used.
-        // Recovery keeps none beyond the point that it finds in the journal.
+        // The newest synced snapshot is kept as a fallback, in case a crash tears the later ones. Pruning waits until
+        // the journal has the recovery point, because recovery discards the snapshots beyond the journaled one.
         let is_journaled = state.checkpoints.journaled_point == state.checkpoints.recovery_point;
         let Some(synced) = state.snapshot_files.synced.take_if(|_| is_journaled) else {
             return Ok(());
@@ -273,7 +275,7 @@ impl PartitionLog {
         }
         let [snapshots] = self.list_offsets([".snapshot"])?;
         let state = self.lock();
-        // A directory of this name may already be another topic's.
+        // If the log was deleted, a directory of this name may already belong to another topic.
         let Some(first) = state.segments.front().filter(|_| state.gate == Gate::Open) else {
             return Ok(());
         };
@@ -281,11 +283,11 @@ impl PartitionLog {
         unusable.try_for_each(|taken_at| self.remove_snapshot(&state, *taken_at))
     }
 
-    /// Called before a compaction rewrites the log below `upto`. It may remove the markers of transactions
-    /// that are open in the snapshots there, which a replay would then never end.
+    /// Removes old snapshots before a compaction rewrites the log below `upto`. The compaction may remove the markers
+    /// of transactions that are open in those snapshots, and a replay from them would then never end the transactions.
     pub(super) fn remove_snapshots_to_compact(&self, upto: Offset) -> Result<(), FileError> {
         let state = self.lock();
-        // A directory of this name may already be another topic's.
+        // If the log was deleted, a directory of this name may already belong to another topic.
         if state.gate == Gate::Deleted {
             return Ok(());
         }
@@ -309,7 +311,7 @@ impl PartitionLog {
 }
 
 impl State {
-    /// The snapshot at the log end is in the page cache. `size` is 0 if it was there already.
+    /// Records that the snapshot at the log end offset is in the page cache. `size` is 0 if the file existed already.
     pub(super) fn note_snapshot(&mut self, size: u64) {
         self.snapshot_files.newest = Some(self.log_end);
         let snapshots = &mut self.snapshots;
@@ -318,7 +320,7 @@ impl State {
         snapshots.is_required = false;
     }
 
-    /// The journal has a new recovery point, up to which a restart uses the synced snapshots.
+    /// Called when the journal has a new recovery point. A restart can now use the synced snapshots up to that point.
     pub(super) fn note_journaled_snapshot(&mut self) {
         let usable = self.checkpoints.journaled_point.offset;
         if let Some(synced) = self.snapshot_files.synced.filter(|at| *at <= usable) {
@@ -332,13 +334,13 @@ impl State {
         active.is_some_and(|active| !self.snapshots.will_cover(active.base))
     }
 
-    /// Whether a snapshot is the first of its segment. Where snapshots are larger than segments only
-    /// every few stay, so that they take no more space than the log does.
+    /// Whether a snapshot is kept because it is the first of its segment. If snapshots are larger than segments, only
+    /// one in every few segments is kept, so that they take no more space than the log.
     fn stays_with_segment(&self, taken_at: Offset) -> bool {
         let Some(at) = self.segment_of(taken_at) else {
             return false;
         };
-        // A log that starts at 0 is replayed from there without one.
+        // The segment at offset 0 needs no snapshot, because a replay can start there with an empty state.
         if self.segments[at].base == Offset::ZERO || taken_at < self.snapshots.outdated_below {
             return false;
         }
@@ -353,14 +355,14 @@ impl State {
         })
     }
 
-    /// Has the next checkpoint write a snapshot even over the one at the log end. Only for a log without
-    /// producers, because a crash may tear the file.
+    /// Makes the next checkpoint write a snapshot, even if that overwrites the one at the log end offset. This is safe
+    /// only for a log without producers, because a crash may tear the file.
     pub(super) fn require_empty_snapshot(&mut self) {
         self.snapshot_files.newest = None;
         self.snapshots.is_required = true;
     }
 
-    /// An estimate for the next snapshot.
+    /// The estimated size of the next snapshot.
     fn snapshot_size(&self) -> u64 {
         let least = producers::encoded_bytes_min(&self.producers);
         least.max(self.snapshots.size)

@@ -24,20 +24,21 @@ use crate::journal::record::RecoveryPoint;
 use crate::producers::Producers;
 use crate::shared::producer_memory::ProducerCharge;
 
-/// A file that was written and not synced: its path, and its bytes.
+/// A file that was written but not synced: its path, its handle and the bytes written.
 pub(super) type Written = (PathBuf, Arc<dyn File>, u64);
 
-/// Why nothing may be appended right now.
+/// Whether the log accepts appends, and if not, why.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Gate {
     Open,
-    /// Truncating, resetting, switching class, or waiting for a directory of the same name.
+    /// The log is being truncated or reset, is changing its durability, or is waiting for a directory of the same name
+    /// to be renamed.
     Busy,
     Deleted,
     Offline,
 }
 
-/// The fields from `directory` on describe the log's files; see [`Self::swap_stored`].
+/// A log's state behind its lock. The fields from `directory` on describe the log's files; see [`Self::swap_stored`].
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) gate: Gate,
@@ -46,7 +47,7 @@ pub(super) struct State {
     pub(super) grace: Grace,
     pub(super) journal: JournalPositions,
     pub(super) changes: Changes,
-    /// Random, fixed per log: 0..2^16 parts of `segment.jitter.ms`.
+    /// This log's share of `segment.jitter.ms`, in units of 1/2^16. It is chosen at random once.
     pub(super) jitter: u16,
 
     pub(super) directory: Directory,
@@ -54,7 +55,8 @@ pub(super) struct State {
     pub(super) segments: VecDeque<Segment>,
     pub(super) closed: ClosedSegments,
     pub(super) log_start: Offset,
-    /// The start as the journal has it: never ahead of the operations in front of it.
+    /// The log start offset that is durable in the journal. It never takes effect before the operations that precede it
+    /// there.
     pub(super) journaled_start: Offset,
     pub(super) durable_end: Offset,
     pub(super) log_end: Offset,
@@ -62,19 +64,20 @@ pub(super) struct State {
     pub(super) epochs_dirty: bool,
     pub(super) producers: Producers,
     pub(super) producer_charge: ProducerCharge,
-    /// What the producers will be after the pending truncation.
+    /// The producer state that will apply after the pending truncation.
     pub(super) prepared_producers: Option<Box<RebuiltProducers>>,
     pub(super) snapshots: Snapshots,
     pub(super) snapshot_files: SnapshotFiles,
     pub(super) transactions: Transactions,
-    /// Compaction has been below this offset.
+    /// The cleaner offset: the log is compacted below it.
     pub(super) cleaned: Offset,
     pub(super) cleaning: Cleaning,
     /// The corrupt ranges that are not repaired, by their first offsets.
     pub(super) findings: BTreeMap<Offset, Finding>,
-    /// Where recent appends begin: log end and node-wide appended bytes, at intervals.
+    /// Periodic samples of the log end offset and the node's total appended bytes, which show which offsets were
+    /// appended recently.
     pub(super) recent: VecDeque<(Offset, u64)>,
-    /// Where reads ended, the latest last.
+    /// The positions at which recent reads ended, oldest first.
     pub(super) marks: VecDeque<Mark>,
 }
 
@@ -83,15 +86,16 @@ pub(super) struct State {
 pub(super) struct JournalPositions {
     /// Whether the journal knows of the log.
     pub(super) is_created: bool,
-    /// The greatest operation number given out.
+    /// The highest operation number assigned so far.
     pub(super) assigned: u64,
     /// A truncation or reset whose record is not durable yet.
     pub(super) pending: Option<u64>,
     /// Operations up to this one need no redo.
     pub(super) covered: u64,
-    /// The same according to the newest state record that is durable.
+    /// The value of `covered` in the newest durable state record.
     pub(super) journaled_covered: u64,
-    /// Journaled operations that are not covered: file sequence and the last number in it.
+    /// The journal files with operations that are not covered: each file's sequence number and its last operation
+    /// number.
     pub(super) uncovered: VecDeque<(u64, u64)>,
     /// Whether the next checkpoint includes the log.
     pub(super) listed_dirty: bool,
@@ -104,20 +108,20 @@ pub(super) struct Changes {
     pub(super) generation: u64,
     /// Changes whenever a compaction, a repair or a scrub has rewritten files.
     pub(super) rewrites: u64,
-    /// A compaction is replacing segments: none may go meanwhile.
+    /// Whether a compaction is replacing segments. No segment may be deleted meanwhile.
     pub(super) swapping: bool,
-    /// The lowest offset that a truncation went to since a compaction began.
+    /// The lowest offset to which the log was truncated since a compaction began.
     pub(super) lowest_cut: Option<Offset>,
 }
 
 /// The partition's directory.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
-    /// Whether no files of another topic can be in it.
+    /// Whether the directory is known to hold no files of another topic.
     pub(super) is_own: bool,
     /// Whether it exists, with its `partition.metadata`.
     pub(super) is_made: bool,
-    /// Whether names in it changed since its last sync.
+    /// Whether the directory's entries have changed since its last sync.
     pub(super) names_dirty: bool,
     pub(super) gaps: Gaps,
 }
@@ -130,7 +134,7 @@ pub(super) struct Checkpoints {
     pub(super) recovery_point: RecoveryPoint,
     /// The recovery point that the journal is known to have.
     pub(super) journaled_point: RecoveryPoint,
-    /// The one that the last checkpoint to begin is to bring.
+    /// The recovery point that the most recently started checkpoint will establish.
     pub(super) coming_point: RecoveryPoint,
     /// Bytes appended since the indexes were last written for a checkpoint.
     pub(super) since_index_sync: u64,
@@ -139,11 +143,11 @@ pub(super) struct Checkpoints {
 /// The newest producer snapshots.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotFiles {
-    /// Log end at the newest one that is synced or will be.
+    /// The offset of the newest snapshot that is synced or will be.
     pub(super) newest: Option<Offset>,
-    /// At one that is known to be synced, while those before it are still there.
+    /// The offset of a snapshot that is known to be synced. It is cleared once the older snapshots are pruned.
     pub(super) synced: Option<Offset>,
-    /// The one of the last roll, for the next checkpoint to sync.
+    /// The snapshot of the last roll, which the next checkpoint syncs.
     pub(super) rolled: Option<Written>,
 }
 
@@ -193,9 +197,9 @@ impl State {
         }
     }
 
-    /// Exchanges what describes the files with a state that was read from other files.
+    /// Swaps the fields that describe the log's files with those of `loaded`, which was read from other files.
     pub(super) fn swap_stored(&mut self, loaded: &mut Self) {
-        // The pattern is exhaustive, so that a new field must be put on one side.
+        // The pattern is exhaustive, so that a new field must be either swapped or explicitly ignored.
         let Self {
             gate: _,
             class: _,

@@ -1,7 +1,7 @@
-//! Offsets by timestamp, as ListOffsets asks for them.
+//! Looks up offsets by timestamp, for ListOffsets.
 //!
-//! The lock is held only to choose a segment; what has to be read is read without it. An answer
-//! counts if the log is still what it was when the search began, else the search begins anew.
+//! The lock is held only to choose a segment, and the segment is read without it. A result is valid if the log has not
+//! changed since the search began; otherwise the search restarts.
 
 use std::ops::Range;
 
@@ -18,18 +18,17 @@ use crate::codec_pool::CodecPool;
 use crate::error::{FileError, ReadError};
 use crate::index::{Index, OffsetEntry, TimeEntry};
 
-/// The bit of a batch's attributes that says its timestamps are the broker's.
+/// The attribute bit that marks a batch's timestamps as `LogAppendTime`.
 const LOG_APPEND_TIME: i16 = 0x08;
-/// So often a search begins anew. Then it keeps the lock to its end, so that it has one.
+/// The most restarts of a search. The last attempt holds the lock throughout, so that it is sure to finish.
 const OVERTAKEN_MAX: u32 = 3;
 
 /// A record: its offset, its timestamp, and the leader epoch it was written in.
 type Found = (Offset, Timestamp, LeaderEpoch);
 
 impl PartitionLog {
-    /// The first record whose timestamp is `wanted` or later, among batches that end below `upto`
-    /// (exclusive), with its timestamp and leader epoch. With `LogAppendTime` all records of a
-    /// batch have the batch's. May wait for the disk.
+    /// The first record whose timestamp is `wanted` or later, among batches that end below `upto` (exclusive), with its
+    /// timestamp and leader epoch. With `LogAppendTime`, every record has its batch's timestamp. May wait for the disk.
     pub fn offset_for_timestamp(
         &self,
         wanted: Timestamp,
@@ -45,14 +44,15 @@ impl PartitionLog {
             let Some((timestamp, last_offset)) = search.greatest(upto)? else {
                 return Ok(None);
             };
-            // A batch may have the timestamp and no record with it that can be read.
+            // A batch's header may have the timestamp although none of its readable records does.
             let first = search.first_record(timestamp, upto)?;
             let offset = first.map_or(last_offset, |(offset, ..)| offset);
             Ok(Some((offset, Timestamp::from_millis(timestamp))))
         })
     }
 
-    /// As [`Self::offset_for_timestamp`], among verified batches that have left the log. May wait for codec memory.
+    /// Like [`Self::offset_for_timestamp`], but searches verified batches that are no longer in the local log. May wait
+    /// for codec memory.
     #[must_use]
     pub fn search_batches(
         &self,
@@ -69,7 +69,7 @@ impl PartitionLog {
         })
     }
 
-    /// What `look` finds in a log that stays the same from its beginning to its end.
+    /// Runs `lookup`, and repeats it until the log has not changed during the run.
     fn search<T>(
         &self,
         look: impl Fn(&mut Search<'_>) -> Result<T, ReadError>,
@@ -84,7 +84,7 @@ impl PartitionLog {
             let mut search = Search {
                 log: self,
                 log_start,
-                // Released here unless it is kept.
+                // The lock is released here, except on the last attempt.
                 held: (overtaken == OVERTAKEN_MAX).then_some(state),
             };
             let found = look(&mut search);
@@ -97,12 +97,12 @@ impl PartitionLog {
     }
 }
 
-/// One search through a log that others may change meanwhile.
+/// One search through a log that other threads may change meanwhile.
 struct Search<'a> {
     log: &'a PartitionLog,
-    /// When it began.
+    /// The log start offset when the search began.
     log_start: Offset,
-    /// The log's lock, if nobody may change anything.
+    /// The log's lock, if this attempt holds it throughout.
     held: Option<MutexGuard<'a, State>>,
 }
 
@@ -114,8 +114,8 @@ impl Search<'_> {
         }
     }
 
-    /// The first segment that begins in `bases` and whose greatest timestamp, with the last offset
-    /// of its batch, is wanted.
+    /// The first segment whose base offset is in `bases` and that `is_wanted` accepts. `is_wanted` receives the
+    /// segment's greatest timestamp and the last offset of the batch that has it.
     fn place(
         &mut self,
         bases: Range<Offset>,
@@ -143,7 +143,8 @@ impl Search<'_> {
         let readable = self.log_start..upto;
         let mut from = Offset::ZERO;
         while let Some(place) = self.place(from..upto, |max| max.0 >= wanted)? {
-            // The jobs that hold codec memory may need a worker that waits for this log's lock.
+            // A separate pool avoids a deadlock: the jobs that hold codec memory may need a worker that waits for this
+            // log's lock.
             let codecs = match self.held {
                 Some(_) => self.log.shared.codecs.separate(),
                 None => self.log.shared.codecs.clone(),
@@ -165,8 +166,8 @@ impl Search<'_> {
             let known = state.segments.iter().filter_map(|s| s.max_timestamp);
             known.filter(|max| readable.contains(&max.1)).max()
         });
-        // Where a segment's greatest is not readable, such as beyond the high watermark, others in
-        // it may be.
+        // If a segment's greatest timestamp is outside the readable range, such as beyond the high watermark, the
+        // segment's other batches are searched.
         let mut from = Offset::ZERO;
         while let Some(place) = self.place(from..upto, |max| Some(max) > greatest)? {
             greatest = greatest.max(place.greatest(disk, &readable)?);
@@ -185,8 +186,8 @@ struct SegmentView {
 }
 
 impl SegmentView {
-    /// The last time entry for which `holds`, which must hold for a prefix of them, and a position
-    /// from which its batch and all behind it are found. What lies before is older than the entry.
+    /// Returns the last time index entry for which `holds` is true, and a position at or before that entry's batch.
+    /// `holds` must be true for a prefix of the entries. All batches before the position are older than the entry.
     fn last_time(
         &self,
         disk: &dyn Disk,
@@ -245,10 +246,10 @@ impl SegmentView {
     }
 }
 
-/// The first record that a batch still has, whatever its codec, with at least this timestamp.
+/// The first record of a batch with a timestamp of at least `wanted`, whatever the batch's codec.
 ///
-/// A batch whose records cannot be read was stored unvalidated by an earlier release. It is skipped
-/// unless all its records are known to have the timestamp: then its first offset is returned.
+/// A batch whose records cannot be read was stored unvalidated by an earlier release. It is skipped, unless it uses
+/// `LogAppendTime`: then all its records have the batch's timestamp, and its first offset is returned.
 fn record_at_or_after(
     codecs: &CodecPool,
     header: &Header,

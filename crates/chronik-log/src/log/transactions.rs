@@ -1,8 +1,8 @@
 //! The transactions of a log: markers, the last stable offset, and the search for aborted ones.
 //!
-//! Keeps I8. A reader takes a [`StableView`], reads records below its last stable offset, and then
-//! searches for the aborted transactions among them. Whatever removes index entries changes the
-//! view's version, so records and aborted transactions always come from one state of the log.
+//! Keeps I8. A reader takes a [`StableView`], reads records below its last stable offset, and then searches for the
+//! aborted transactions among them. Any removal of index entries changes the version that views are checked against, so
+//! records and aborted transactions always come from one state of the log.
 //!
 //! - `rebuild`: derives the indexes and the open transactions from the batches.
 
@@ -29,7 +29,7 @@ use crate::transactions::{AbortedSearch, AbortedTransaction, TransactionIndex};
 pub struct StableView {
     /// The first offset that may be read.
     pub log_start: Offset,
-    /// Exclusive: every transaction below it has a marker below the high watermark.
+    /// The last stable offset (exclusive): every transaction below it has a marker below the high watermark.
     pub last_stable_offset: Offset,
     aborted_end: Offset,
     version: u64,
@@ -54,7 +54,7 @@ pub(super) struct Transactions {
     /// it was last replayed. `read_committed` reads of it fail until a repair.
     unverified: Option<Range<Offset>>,
     is_rebuilding: bool,
-    /// A repair has replaced transactional batches since the last rebuild.
+    /// Whether a repair has replaced transactional batches since the last rebuild.
     is_rebuild_due: bool,
 }
 
@@ -63,15 +63,16 @@ impl Transactions {
         self.version
     }
 
-    /// Readers that began before must not use the indexes.
+    /// Invalidates all existing views, so that readers that began earlier do not use the changed indexes.
     pub(super) fn invalidate_views(&mut self) {
         self.version += 1;
     }
 }
 
 impl PartitionLog {
-    /// Begins the verification of a transactional write. `None` if the producer's transaction is open
-    /// here. Otherwise the caller asks the coordinator and passes the guard to [`Self::append_verified`].
+    /// Begins the verification of a transactional write. Returns `None` if the producer's transaction is already open
+    /// in this log. Otherwise the caller verifies the write with the coordinator and passes the guard to
+    /// [`Self::append_verified`].
     pub fn begin_verification(
         &self,
         write: TransactionalWrite,
@@ -103,7 +104,7 @@ impl PartitionLog {
         Ok(appended)
     }
 
-    /// The view for a high watermark. The log forgets the transactions that have ended below it.
+    /// Returns the view for a high watermark, and drops the state of the transactions that have ended below it.
     pub fn stable_view(&self, high_watermark: Offset) -> StableView {
         let mut state = self.lock();
         state.producers.release(high_watermark);
@@ -152,8 +153,8 @@ impl PartitionLog {
         }
     }
 
-    /// [`Self::aborted_transactions`] for a thread that may wait for the disk. Rebuilds the indexes if
-    /// one is corrupt.
+    /// Like [`Self::aborted_transactions`], for a thread that may wait for the disk. Rebuilds the indexes if one is
+    /// corrupt.
     pub fn read_aborted(
         self: &Arc<Self>,
         offsets: Range<Offset>,

@@ -33,7 +33,7 @@ const SEEK_ATTEMPTS: usize = 16;
 pub struct Damage {
     /// The offsets between the intact batches on both sides, from the log start offset on.
     pub offsets: Range<Offset>,
-    /// The offset after the intact batch before it, which may be below the log start offset.
+    /// The offset after the preceding intact batch, which may be below the log start offset.
     pub(super) after: Offset,
     pub(super) segment: Offset,
     pub(super) bytes: Range<u64>,
@@ -62,15 +62,15 @@ pub(super) struct Verifier {
     pub(super) path: PathBuf,
     pub(super) size: u64,
     pub(super) base: Offset,
-    /// Exclusive: no batch of the segment reaches beyond.
+    /// The segment's end offset (exclusive). None of its batches reaches beyond it.
     pub(super) end: Offset,
     pub(super) generations: (u64, u64),
-    /// Where the next part begins.
+    /// The file position of the next batch or corrupt range.
     pub(super) position: u64,
-    /// The offset after the last part.
+    /// The offset after the last checked batch or corrupt range.
     pub(super) next: Offset,
     previous: Option<Header>,
-    /// In a log that was never compacted: the last offset that the segment's indexes name.
+    /// The last offset in the segment's indexes. It is set only for a log that was never compacted.
     indexed_last: Option<Offset>,
     /// Whether the last batch must end at `end`.
     pub(super) must_reach_end: bool,
@@ -84,7 +84,7 @@ pub(super) struct Verifier {
 }
 
 impl PartitionLog {
-    /// A verifier at the start of a segment; `None` for an empty active one, which may have no file.
+    /// A verifier at the start of a segment. Returns `None` for an empty active segment, which may have no file.
     pub(super) fn verifier(
         &self,
         state: &State,
@@ -97,12 +97,13 @@ impl PartitionLog {
         else {
             return Ok(None);
         };
-        // A descriptor of its own, so that a scrub does not leave every segment open.
+        // The verifier opens its own descriptor, so that a scrub does not leave every segment open.
         let open = |mode| self.shared.env.disk.open(&segment.path, mode);
-        // The segment's own descriptor notes what a read brings into the page cache.
+        // Page cache reads use the segment's descriptor if it is open, because it tracks what reads bring into the page
+        // cache.
         let shared_file = segment.open_file().filter(|_| medium == Medium::PageCache);
         let file = match shared_file.map_or_else(|| open(OpenMode::Read), Ok) {
-            // The new file reads as one corrupt range, which a repair fills.
+            // A missing file is created empty. It then reads as one corrupt range, which a repair fills.
             Err(e)
                 if e.kind() == std::io::ErrorKind::NotFound
                     && next_base.is_some()
@@ -173,7 +174,7 @@ impl State {
 }
 
 impl Verifier {
-    /// The same new verifier for a rewritten file of its segment.
+    /// Points an unused verifier at a rewritten file of its segment.
     pub(super) fn of_file(self, file: Arc<dyn File>, size: u64) -> Self {
         Self { file, size, ..self }
     }
@@ -213,7 +214,8 @@ impl Verifier {
     /// The position and base offset of the first intact batch after the damaged one at `damaged`.
     fn resume_after(&mut self, damaged: u64) -> Result<Option<(u64, Offset)>, FileError> {
         let mut position = damaged + 1;
-        // Its length is tried first, because record values may look like batches.
+        // The damaged batch's length field is tried first, because a byte-wise search could mistake record values for
+        // batches.
         if let Some(header) = self.header_at(damaged)? {
             let after = damaged + header.size as u64;
             if let Some(offset) = self.resumes_at(after)? {
@@ -258,7 +260,7 @@ impl Verifier {
         }
         let following = self.header_at(position + header.size as u64)?;
         let overlaps = following.is_some_and(|next| next.base_offset < header.next_offset());
-        // If a neighbour has the same epoch, the log's list of epochs is what is wrong.
+        // If a neighbour has the same epoch, the log's list of epochs is wrong rather than the batch.
         let mut neighbours = [self.previous, following].into_iter().flatten();
         let shares_epoch = neighbours.any(|other| other.leader_epoch == header.leader_epoch);
         let is_damaged = (follows_gap && overlaps) || (has_other_epoch && !shares_epoch);
@@ -275,7 +277,7 @@ impl Verifier {
         Ok(header.filter(|header| header.size as u64 <= left))
     }
 
-    /// Piece by piece, because a corrupt length may claim the rest of the segment.
+    /// Computes the checksum piece by piece, because a corrupt length may span the rest of the segment.
     fn checksum_fits(&mut self, position: u64, header: &Header) -> Result<bool, FileError> {
         let (mut digest, mut done) = (Digest::new(CrcAlgorithm::Crc32Iscsi), ATTRIBUTES_AT);
         while done < header.size {
@@ -287,7 +289,7 @@ impl Verifier {
         Ok(digest.finalize() == u64::from(header.crc))
     }
 
-    /// At least `len_min` bytes, which must lie within the segment.
+    /// Returns at least `len_min` bytes from `position` on. They must lie within the segment.
     pub(super) fn bytes_from(&mut self, position: u64, len_min: usize) -> Result<&[u8], FileError> {
         let window_end = self.window_position + self.window.len() as u64;
         if position < self.window_position || position + len_min as u64 > window_end {
@@ -313,7 +315,7 @@ impl Verifier {
         Ok(window.into())
     }
 
-    /// False if the device failed.
+    /// Returns false after a device error.
     fn read(&self, buffer: &mut [u8], position: u64) -> Result<bool, FileError> {
         let _waiting = self.env.waiting_for(WaitCause::DiskRead);
         let read = match self.medium {

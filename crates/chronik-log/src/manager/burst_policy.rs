@@ -1,15 +1,16 @@
-//! Decides when the writeback of segments is deferred, so that a burst has the disk for its journal writes.
+//! Decides when the writeback of segments is deferred, so that the journal gets the disk's full bandwidth during a
+//! burst of appends.
 //!
 //! ```text
-//! steady ─ load begins, the journal has room ─► deferring ─ the backlog is written back ─► steady
-//!            load: nothing is written back at first, then more and more as room and time run out
+//! steady ─ load begins, the journal has space ─► deferring ─ the backlog is written back ─► steady
+//!            load: nothing is written back at first, then more and more as space and time run out
 //!            pause: the backlog is written back at once
 //! ```
 //!
-//! While it defers, appends start no writeback, large ones bypass the journal only on a saturated device, and the journal's size
-//! starts no checkpoint: each would force the writeback. After a load has outlasted the deferral, writeback is deferred
-//! again only once that load has paused for a second.
-//! A checkpoint that something else needs is never delayed. Absent: I/O, which is in `bursts`.
+//! While writeback is deferred, appends start no writeback, large appends bypass the journal only on a saturated
+//! device, and the journal's size triggers no checkpoint, because each of these would force the writeback. After a load
+//! has outlasted the deferral, writeback is deferred again only once that load has paused for a second. A checkpoint
+//! that is needed for another reason is never delayed. Absent: I/O, which is in `bursts`.
 
 use std::time::Duration;
 
@@ -19,16 +20,18 @@ use crate::config::LogManagerOptions;
 
 /// The backlog is written back at once when the load was below the rate of a burst for this long.
 const PAUSE: Duration = Duration::from_millis(250);
-/// After this long, which a stall of the disk seldom lasts, the load has ended and the journal may grow.
+/// After this long without load, the load counts as ended and the journal may grow. A stall of the disk seldom lasts as
+/// long.
 const IDLE: Duration = Duration::from_secs(1);
-/// Writeback resumes between these shares of the journal's room, or these ages of the load in seconds.
+/// Writeback ramps up between these used shares of the journal's space, or between these durations of the load in
+/// seconds.
 const RESUME_AT_SHARE: (f64, f64) = (0.5, 0.75);
 const RESUME_AT_AGE: (f64, f64) = (10.0, 14.0);
-/// A burst that is large within this time lets the journal grow.
+/// The journal may grow if a burst reaches `large_bytes` within this time.
 const GROWTH_WINDOW: Duration = Duration::from_secs(8);
-/// Once it has resumed, at least this many bytes are written back for each that arrives.
+/// Once writeback has resumed, at least this many bytes are written back for each byte that arrives.
 const PACE_MIN: f64 = 2.0;
-/// One step of writeback, in parts of `checkpoint_bytes`. A journal write may wait behind it.
+/// The sizes of one writeback step, as divisors of `checkpoint_bytes`. A journal write may have to wait behind a step.
 const STEP_PARTS_MIN: u64 = 64;
 const STEP_PARTS_IN_PAUSE: u64 = 8;
 const STEP_PARTS_MAX: u64 = 2;
@@ -48,15 +51,15 @@ pub(super) struct Observed {
 /// What to do next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Step {
-    /// Until the load reaches [`BurstPolicy::next_sample`], or until this time.
+    /// Wait until the load reaches [`BurstPolicy::next_sample`], or until this time.
     Wait(Option<Instant>),
-    /// Up to this many bytes; [`BurstPolicy::note_written_back`] follows.
+    /// Write back up to this many bytes, then call [`BurstPolicy::note_written_back`].
     WriteBack(u64),
-    /// Prepares a piece of a further journal file; [`BurstPolicy::note_grown`] follows if none is missing.
+    /// Prepare a piece of a further journal file. If no file is missing, call [`BurstPolicy::note_grown`].
     Grow,
 }
 
-/// A load that has not been idle.
+/// A period of load without an idle gap.
 #[derive(Clone, Copy, Debug)]
 struct Busy {
     since: Instant,
@@ -68,19 +71,19 @@ struct Busy {
 pub(super) struct BurstPolicy {
     bytes_per_second: u64,
     checkpoint_bytes: u64,
-    /// A burst is absorbed with this much room, and one of this size lets the journal grow.
+    /// The free journal space that is needed to absorb a burst. A burst of this size also lets the journal grow.
     large_bytes: u64,
     /// The time and the load of the last sample.
     sample: (Instant, u64),
     /// The latest load, which may have ended.
     busy: Option<Busy>,
-    /// While deferring: the bytes that are not written back.
+    /// The bytes that are not written back yet. `None` unless writeback is deferred.
     backlog: Option<u64>,
-    /// Whether the load has outlasted its deferral, so that it is not absorbed again.
+    /// Whether the load has outlasted its deferral, so that writeback is not deferred for it again.
     is_sustained: bool,
-    /// Bytes of the backlog that are due.
+    /// The bytes of the backlog that should be written back now.
     due: u64,
-    /// When the current [`GROWTH_WINDOW`] began, and its bytes.
+    /// When the current [`GROWTH_WINDOW`] began, and the bytes of load in it.
     window: (Instant, u64),
     wants_growth: bool,
 }
@@ -105,7 +108,7 @@ impl BurstPolicy {
         self.backlog.is_some()
     }
 
-    /// The load at which the policy wants its next step: a tenth of a second at the rate of a burst.
+    /// The load at which the next sample is due: after the bytes of a tenth of a second at the rate of a burst.
     pub(super) fn next_sample(&self) -> u64 {
         self.sample.1 + self.bytes_per_second.div_ceil(10).max(1)
     }
@@ -118,7 +121,7 @@ impl BurstPolicy {
             return Step::Wait(None);
         };
         let is_paused = observed.now >= busy.last_seen + PAUSE;
-        // A checkpoint has written back everything before it.
+        // The backlog cannot exceed the bytes since the last checkpoint, which has written back everything before it.
         let backlog = self.backlog.map(|backlog| backlog.min(observed.used));
         let is_resuming = is_paused || pressure(busy, observed) > 0.0;
         let is_caught_up = |backlog| is_resuming && backlog <= self.checkpoint_bytes / 2;
@@ -138,14 +141,14 @@ impl BurstPolicy {
         }
     }
 
-    /// No bytes means that no segment has any left.
+    /// Records a writeback of `bytes`. Zero means that no segment has anything left to write back.
     pub(super) fn note_written_back(&mut self, bytes: u64) {
         self.due = self.due.saturating_sub(bytes);
         let backlog = self.backlog.filter(|_| bytes > 0);
         self.backlog = backlog.map(|backlog| backlog.saturating_sub(bytes));
     }
 
-    /// The journal has all the files that it can get.
+    /// Records that the journal cannot grow any further.
     pub(super) fn note_grown(&mut self) {
         self.wants_growth = false;
     }
@@ -157,10 +160,11 @@ impl BurstPolicy {
         let (before, load_before) = std::mem::replace(&mut self.sample, (now, load));
         let bytes = load - load_before;
         if bytes as f64 >= self.bytes_per_second as f64 * now.since(before).as_secs_f64() {
-            // The sample itself is no pause, however long a step of writeback has delayed it.
+            // The interval of this sample does not count as a pause, however long a writeback step has delayed the
+            // sample.
             let ongoing = self.busy.filter(|busy| before < busy.last_seen + IDLE);
             let ongoing = ongoing.filter(|_| self.is_deferring() || now < before + IDLE);
-            // After a short gap, a load that was only small so far is still a burst.
+            // A load that was never sustained counts as a new burst even after a short gap.
             let is_new = ongoing.is_none_or(|busy| {
                 !self.is_sustained && !self.is_deferring() && now >= busy.last_seen + PAUSE
             });
@@ -181,7 +185,7 @@ impl BurstPolicy {
         }
         if let Some((backlog, busy)) = self.backlog.as_mut().zip(self.busy) {
             *backlog += bytes;
-            // At this pace the backlog is gone when the room is.
+            // At this pace, the backlog is written back by the time the journal's space runs out.
             let pace = PACE_MIN.max(1.0 + *backlog as f64 / room.max(1) as f64);
             let due = bytes as f64 * pace * pressure(busy, observed);
             self.due = self.due.saturating_add(due as u64);
@@ -229,7 +233,7 @@ mod tests {
             }
         }
 
-        /// Returns the MiB written back. One step fits into a tick.
+        /// Runs a load, and returns the MiB written back. Each tick has one step of the policy.
         fn run(&mut self, mib_per_second: u64, millis: u64) -> u64 {
             let first = self.written.len();
             for _ in 0..millis / 10 {

@@ -11,11 +11,11 @@ use super::burst_policy::{BurstPolicy, Observed, Step};
 use crate::error::FileError;
 use crate::log::{PartitionLog, Shared};
 
-/// The bytes of one call, and the calls of one step. Other background work waits behind them.
+/// The most bytes in one writeback call, and the most calls in one step. Other background work waits behind them.
 const RANGE_BYTES_MAX: u64 = 4 << 20;
 const RANGES_MAX: usize = 32;
 
-/// Runs until told to stop.
+/// Runs until `stopped` is set.
 pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
     let mut policy = BurstPolicy::new(&shared.options, shared.env.clock.now());
     let mut pass = Vec::new();
@@ -63,9 +63,11 @@ fn publish(shared: &Shared, policy: &BurstPolicy) {
     }
 }
 
-/// Writes up to `bytes` back, log after log; returns how many. `pass` has the logs that are left of this round.
+/// Writes back up to `bytes`, one log after another, and returns the bytes written. `pass` holds the logs that remain
+/// in this round.
 async fn write_back(shared: &Shared, pass: &mut Vec<Arc<PartitionLog>>, bytes: u64) -> u64 {
-    // Linux reports a write error once. A checkpoint beside these calls could succeed although one has failed.
+    // Linux reports a write error only once, so a concurrent checkpoint could succeed although one of these calls has
+    // failed.
     let _alone = shared.housekeeper.checkpointing.lock().await;
     let (mut writes, mut written, mut is_new_pass) = (Vec::new(), 0, false);
     while written < bytes && writes.len() < RANGES_MAX {

@@ -1,11 +1,11 @@
 //! Large appends bypass the journal, so that their bytes are written once.
 //!
-//! They are parked here while a checkpoint of their logs syncs the segments. The checkpoint's state
-//! record is the journal's marker: it raises the recovery point over the appends, and they are durable
-//! once it is. Other logs keep committing through the journal meanwhile.
+//! Such appends are parked here while a checkpoint of their logs syncs the segments. The checkpoint's state record
+//! commits them in the journal: it moves the recovery point past the appends, so they are durable once that record is.
+//! Other logs keep committing through the journal meanwhile.
 //!
-//! A log's operations stay in order: while it has parked appends, the writer holds none of its
-//! operations. Whatever a checkpoint does not cover goes back to the journal, so nothing waits for ever.
+//! A log's operations stay in order: while a log has parked appends, the writer holds none of its operations. Appends
+//! that a checkpoint does not cover go back to the journal, so none waits for ever.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,9 +33,9 @@ struct Parked {
 #[derive(Debug, Default)]
 pub(super) struct Bypass {
     logs: BTreeMap<LogId, Parked>,
-    /// Set by the checkpoint under way when it ends.
+    /// A flag that the running checkpoint sets when it ends.
     checkpoint: Option<Arc<AtomicBool>>,
-    /// When it began, until its appends are durable.
+    /// When the checkpoint began. It is kept until the checkpoint's appends are durable.
     began: Option<Instant>,
     /// Set while the next checkpoint waits for more appends, with its deadline.
     waiting: Option<(Waiting, Instant)>,
@@ -92,7 +92,8 @@ impl Bypass {
             return;
         }
         self.logs.retain(|_, parked| {
-            // Half the size keeps a log on this path, so that a steady load does not alternate.
+            // A log stays on this path down to half the threshold, so that a steady load does not alternate between the
+            // paths.
             let stays = parked.appends[0].operation > parked.tried
                 && bytes_of(&parked.appends) >= bytes_min / 2;
             if !stays {
@@ -100,14 +101,15 @@ impl Bypass {
             }
             stays
         });
-        // Another checkpoint may take long. The last space of the journal is for the one that frees a file.
+        // The appends return to the journal if another checkpoint runs, which may take long, or if the journal's last
+        // space is needed for the checkpoint that frees a file.
         match alone.ok().filter(|_| shared.journal.files.has_next()) {
             Some(alone) if !self.logs.is_empty() => self.start_checkpoint(shared, alone),
             Some(_) | None => self.release_all(held),
         }
     }
 
-    /// Whether the checkpoint that could begin now is to wait.
+    /// Whether the next checkpoint should wait although it could begin now.
     fn delay(&mut self, now: Instant, chooser: &Chooser, is_blocked: bool) -> bool {
         let bytes = self.logs.values().map(|log| bytes_of(&log.appends)).sum();
         let before = self.waiting.map(|(waiting, _)| waiting);
@@ -133,7 +135,7 @@ impl Bypass {
         if bytes_of(&*held) < bytes_min {
             return;
         }
-        // `None` for a log with an operation that only the journal can make durable.
+        // The bytes per log. The entry is `None` for a log with an operation that only the journal can make durable.
         let mut bytes: BTreeMap<LogId, Option<u64>> = BTreeMap::new();
         for entry in &*held {
             let sum = bytes.entry(entry.log.id()).or_insert(Some(0));

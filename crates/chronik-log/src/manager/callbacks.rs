@@ -16,11 +16,12 @@ pub trait DurableListener: std::fmt::Debug + Send + Sync {
 
 /// Supplies a log's high watermark and compaction limit.
 pub trait StableOffsets: std::fmt::Debug + Send + Sync {
-    /// The high watermark (exclusive), from which the log derives its last stable offset;
-    /// `None` while this node does not know it. Compaction stays below. Called without locks.
+    /// The high watermark (exclusive), from which the log derives its last stable offset, or `None` while this node
+    /// does not know it. Compaction stays below it. Called without locks.
     fn stable_end(&self, log: &PartitionLog) -> Option<Offset>;
 
-    /// Where compaction must stop, if a reader still needs every record from an earlier offset on. Called without locks.
+    /// The offset at which compaction must stop. It is below the high watermark if a reader still needs every record
+    /// from an earlier offset on. Called without locks.
     fn cleanable_end(&self, log: &PartitionLog) -> Option<Offset> {
         self.stable_end(log)
     }
@@ -31,7 +32,7 @@ pub trait StableOffsets: std::fmt::Debug + Send + Sync {
     }
 }
 
-/// The registered callbacks. Weak, because they may own the logs. None is called under a lock.
+/// The registered callbacks. They are held weakly, because they may own the logs. No callback is called under a lock.
 #[derive(Debug, Default)]
 pub(super) struct Callbacks {
     listener: Mutex<Option<Weak<dyn DurableListener>>>,

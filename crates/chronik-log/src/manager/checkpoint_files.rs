@@ -1,7 +1,8 @@
-//! Kafka's checkpoint files at the root of the data directory, written on a clean stop so that
-//! Kafka's tools (and Kafka) can read it: `0`, the number of lines, `<topic> <partition> <offset>`.
+//! Kafka's checkpoint files at the root of the data directory. They are written on a clean stop, so that Kafka and its
+//! tools can read the directory. Their lines are `0`, the number of entries, and `<topic> <partition> <offset>` for
+//! each entry.
 //!
-//! Absent: reading them, but for the clean stop's mark. Our own truth is in the journal.
+//! Absent: reading the files, except for the clean shutdown marker. The journal is the source of truth.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,13 +16,14 @@ use crate::error::FileError;
 use crate::index::open_if_there;
 use crate::log::{PartitionLog, Shared};
 
-/// Says that the directory was closed properly; Kafka skips its recovery then.
+/// The clean shutdown marker. If it exists, Kafka skips its recovery.
 pub(super) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
-/// The mark's field for the life of the broker that stopped; -1 for none.
+/// The marker's field for the broker epoch at shutdown, which is -1 if there is none.
 const BROKER_EPOCH: &str = "brokerEpoch";
 
-/// Writes all of them. `broker_epoch` is that of the broker which stops.
+/// Writes all checkpoint files and the clean shutdown marker. `broker_epoch` is the epoch of the broker that is
+/// stopping.
 pub(super) async fn write(
     shared: &Shared,
     callbacks: &Callbacks,
@@ -83,7 +85,7 @@ pub(super) async fn write(
         .map_err(|e| FileError::new("sync", root, e))
 }
 
-/// The life of the broker that the mark names.
+/// Reads the broker epoch from the clean shutdown marker.
 pub(super) fn closed_with_broker_epoch(shared: &Shared) -> Result<Option<BrokerEpoch>, FileError> {
     let path = shared.layout.root.join(CLEAN_SHUTDOWN);
     let Some(file) = open_if_there(&*shared.env.disk, &path, OpenMode::Read)? else {
@@ -95,7 +97,7 @@ pub(super) fn closed_with_broker_epoch(shared: &Shared) -> Result<Option<BrokerE
     let value = text.split_once(&format!("\"{BROKER_EPOCH}\":"));
     let value = value.map_or("", |(_, rest)| rest.trim_start());
     let digits = value.split(|c: char| !c.is_ascii_digit()).next();
-    // Nothing else is a life, -1 neither.
+    // Only digits are a valid broker epoch, so -1 yields `None`.
     let epoch = digits.and_then(|digits| digits.parse().ok());
     Ok(epoch.map(BrokerEpoch::new))
 }

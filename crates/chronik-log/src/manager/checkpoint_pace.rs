@@ -1,15 +1,15 @@
 //! Spreads a checkpoint of many logs over time, so that commits do not queue behind thousands of writes.
 //!
-//! The schedule follows the journal: all logs are due when half of the next interval has been journaled. A disk that
-//! falls behind gets larger steps, which cost less per log. Absent: I/O, which is in `housekeeper`.
+//! The schedule follows the journal: all logs are due once half of the next checkpoint interval has been journaled. If
+//! the disk falls behind, the steps become larger, which costs less per log. Absent: I/O, which is in `housekeeper`.
 
 use std::time::Duration;
 
-/// Logs that are synced together. They share one commit of the filesystem's journal.
+/// The most logs that are synced in one step. They share one commit of the filesystem's journal.
 pub(super) const STEP_LOGS_MAX: u64 = 16;
-/// A very short interval has smaller steps: one log for this many of its bytes.
+/// A very short checkpoint interval has smaller steps, with one log for each this many bytes of the interval.
 const INTERVAL_BYTES_PER_LOG: u64 = 64 << 10;
-/// Under a light load, the time between two steps and that of the whole checkpoint.
+/// The time between two steps, and the duration of the whole checkpoint, under a light load.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 const DURATION_MAX: Duration = Duration::from_secs(10);
 

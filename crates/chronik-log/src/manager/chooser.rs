@@ -6,10 +6,11 @@
 //!    ▲◄─ no faster than the journal was, no longer saturated, or after ten minutes ─┘
 //! ```
 //!
-//! The journal needs one sync for all logs, but writes each byte twice. Which way is faster depends on the device's
-//! limits and on the clients' bytes in flight, so both are measured. The choice moves the size from which the appends
-//! of a log [bypass](super::bypass) the journal, and lets their sync wait for more of them. No promise depends on it.
-//! In a burst everything goes to the journal until the device is saturated. A small commit may first wait for more appends (`gather`).
+//! The journal needs one sync for all logs, but writes each byte twice. Which path is faster depends on the device's
+//! limits and on the clients' bytes in flight, so both paths are measured. The choice sets the size from which a log's
+//! appends [bypass](super::bypass) the journal, and lets their sync wait for more appends. No durability guarantee
+//! depends on the choice. In a burst, everything goes to the journal until the device is saturated. A small commit may
+//! first wait for more appends (`gather`).
 
 mod gather;
 
@@ -20,30 +21,32 @@ use chronik_types::Instant;
 pub(super) use self::gather::ENOUGH_BYTES;
 use self::gather::Gather;
 
-/// A measurement lasts this long and has this many commits, at least.
+/// The minimum duration of a measurement period, and its minimum number of commits.
 const PERIOD: Duration = Duration::from_millis(250);
 const PERIOD_COMMITS_MIN: u64 = 3;
-/// A period with such a gap between commits does not show what the journal can do.
+/// A period with a gap this long between commits does not measure the journal's full throughput.
 const GAP: Duration = Duration::from_millis(100);
 /// Each new period multiplies the weight of the earlier ones by this.
 const DECAY: f64 = 0.875;
-/// With `Way::Segments`, the size from which appends bypass the journal is divided by this. With the default, the last
-/// page and the filesystem's metadata then cost about half as much as a copy in the journal.
+/// With `CommitPath::Segments`, the size from which appends bypass the journal is divided by this. At the default size,
+/// writing the last page and the filesystem's metadata then costs about half as much as a copy in the journal.
 const LOWERING: u64 = 16;
-/// The least rate after each period of a trial, as a multiple of the journal's.
+/// The rate that a trial must reach after each of its periods, as a multiple of the journal's rate.
 const TRIAL: [f64; 2] = [0.8, 1.1];
-/// The pause after each failed trial in a row.
+/// The pauses after consecutive failed trials, in seconds.
 const PAUSES_S: [u64; 4] = [1, 4, 16, 64];
-/// After this long without saturation, the next load is another one. A period of this length is a pause or a stall.
+/// After this long without saturation, the measurements are discarded and the next load counts as new. A period of this
+/// length is a pause or a stall.
 const FORGET: Duration = Duration::from_secs(3);
 /// The journal is measured again after this long, since other work may have slowed it.
 const STAY_MAX: Duration = Duration::from_secs(600);
-/// In a burst the journal has made only the first of each byte's two writes, so this share of its bytes counts. That is an
-/// estimate, and the journal is measured again sooner.
+/// In a burst, the journal has made only the first of each byte's two writes, so only this percentage of its bytes
+/// counts. Because that is an estimate, the journal is measured again sooner.
 const BURST_PERCENT: u64 = 60;
 const BURST_STAY_MAX: Duration = Duration::from_secs(30);
-/// With `Way::Segments` a sync waits at most this long for more appends, and this long for the next one. Each sync
-/// costs several writes per file, of which a cloud volume allows a few thousand a second.
+/// With `CommitPath::Segments`, a sync waits for more appends for at most `PATIENCE` in total, and at most `QUIET` for
+/// the next one. It waits because each sync costs several writes per file, and a cloud volume allows only a few
+/// thousand writes a second.
 const PATIENCE: Duration = Duration::from_millis(25);
 const QUIET: Duration = Duration::from_millis(6);
 /// Parked appends wait at most this long for a running checkpoint. Returning them to the journal at once would prolong
@@ -63,9 +66,9 @@ pub(super) struct Commit {
     pub(super) way: Way,
     pub(super) began: Instant,
     pub(super) bytes: u64,
-    /// Those of logs with at least [`Chooser::bytes_min`].
+    /// The bytes of the logs that contributed at least [`Chooser::bytes_min`].
     pub(super) large_bytes: u64,
-    /// The bytes that waited at its end, with its own.
+    /// The bytes that were pending when the commit ended, including its own.
     pub(super) pending_bytes: u64,
 }
 
@@ -76,14 +79,14 @@ pub(super) struct Waiting {
     pub(super) bytes: u64,
     /// When the sync could have begun.
     pub(super) since: Instant,
-    /// When the last of them came.
+    /// When the last append arrived.
     pub(super) last: Instant,
     /// Whether another checkpoint runs.
     pub(super) is_blocked: bool,
 }
 
-/// One measurement. `bytes` and `large_bytes` count the commits of both ways; `commits` and `waiting` only those of the
-/// chosen way.
+/// One measurement period. `bytes` and `large_bytes` count the commits of both paths; `commits` and `waiting` count
+/// only those of the chosen path.
 #[derive(Clone, Copy, Debug, Default)]
 struct Period {
     began: Option<Instant>,
@@ -113,7 +116,7 @@ impl Rate {
     }
 }
 
-/// A stay with `Way::Segments`.
+/// A phase in which `CommitPath::Segments` is chosen.
 #[derive(Clone, Copy, Debug)]
 struct Stay {
     until: Instant,
@@ -121,7 +124,7 @@ struct Stay {
     rate: Rate,
 }
 
-/// What is known of a load that saturates the device.
+/// The measurements of a load that saturates the device.
 #[derive(Clone, Copy, Debug)]
 struct Load {
     last_seen: Instant,
@@ -167,7 +170,7 @@ impl Chooser {
         }
     }
 
-    /// The bytes of one log from which they bypass the journal now.
+    /// The current number of pending bytes from which a log's appends bypass the journal.
     pub(super) fn bypass_bytes(&self) -> Option<u64> {
         match self.way() {
             Way::Journal if self.is_burst => None,
@@ -176,7 +179,7 @@ impl Chooser {
         }
     }
 
-    /// When to ask again if a sync of segments is not to begin now.
+    /// If a sync of segments should wait, returns the time at which to check again.
     pub(super) fn delay_sync(&self, now: Instant, parked: Waiting) -> Option<Instant> {
         let bytes = self.bypass_bytes.filter(|_| self.way() == Way::Segments)?;
         let due = match parked.is_blocked {
@@ -202,7 +205,8 @@ impl Chooser {
         let last_end = self.last_end.replace(now);
         let period = &mut self.period;
         let Some(began) = period.began else {
-            // The first commit of segments also writes what the journal's commits have left in the page cache.
+            // This commit is not measured, because the first commit of segments also writes what the journal's commits
+            // have left in the page cache.
             let is_overdue = self.load.is_some_and(|it| now >= it.last_seen + FORGET);
             period.began = (is_chosen || is_overdue).then_some(now);
             return;
@@ -224,7 +228,8 @@ impl Chooser {
         }
     }
 
-    /// The device is saturated if, on average, the bytes that wait are enough to bypass the journal in one log.
+    /// Chooses the path after a period. The device counts as saturated if the average pending bytes would let one log
+    /// bypass the journal.
     fn choose_way(&mut self, now: Instant, period: Period, time: Duration) {
         let is_full = |bytes: u64| period.waiting >= bytes as f64 * time.as_secs_f64();
         let is_saturated = time < FORGET
@@ -288,7 +293,7 @@ mod tests {
     const BYPASS: u64 = 512 << 10;
     const COMMIT: Duration = Duration::from_millis(25);
 
-    /// What each way makes durable in MB/s, and what a commit finds.
+    /// The throughput of each path in MB/s, and the load that each commit sees.
     #[derive(Clone, Copy)]
     struct Device {
         journal: u64,

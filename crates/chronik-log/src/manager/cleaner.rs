@@ -1,9 +1,9 @@
-//! The cleaner: compacts the logs that are dirty enough in turn, one at a time.
+//! The cleaner: compacts the logs that are dirty enough, one at a time and in turn.
 //!
-//! Woken by a closed segment, a finished checkpoint or changed settings, and by one timer only
-//! while something dirty is held back (by its age, by the recovery point, by a high watermark, or
-//! because the disk was full) or tombstones wait for their delete horizon. Any other log that nothing happens to costs nothing. It slows down while
-//! commits are slow, and waits while the journal has no room: clients come first.
+//! The cleaner is woken by a closed segment, a finished checkpoint or changed settings. A single timer runs only while
+//! dirty data is held back (by its age, the recovery point, a high watermark or a full disk) or tombstones wait for
+//! their delete horizon. Any other idle log costs nothing. Clients have priority, so the cleaner slows down while
+//! commits are slow, and waits while the journal has no space.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,15 +17,15 @@ use super::callbacks::Callbacks;
 use crate::error::LogError;
 use crate::log::{CleanError, Cleanability, CompactionRun, Pace, PartitionLog, Shared};
 
-/// Runs until told to stop.
+/// Runs until `stopped` is set.
 pub(super) async fn run(
     shared: Arc<Shared>,
     callbacks: Arc<Callbacks>,
     mut stopped: watch::Receiver<bool>,
 ) {
     let clock = &shared.env.clock;
-    // Since when something is held back: the backoff counts from there, however often others wake
-    // the cleaner meanwhile, and however often it changes.
+    // The time since which a log has been held back. The backoff counts from this time, however often the cleaner is
+    // woken or the backoff setting changes meanwhile.
     let mut since: Option<Instant> = None;
     loop {
         let due = since.map(|since| since + shared.upkeep().cleaner_backoff);
@@ -48,7 +48,7 @@ pub(super) async fn run(
     }
 }
 
-/// Compacts until nothing is dirty enough; whether something is held back.
+/// Compacts until no log is dirty enough. Returns whether any log is held back.
 async fn round(
     shared: &Arc<Shared>,
     callbacks: &Callbacks,
@@ -65,7 +65,7 @@ async fn round(
         let is_new = |log: &&Arc<PartitionLog>| !failed.iter().any(|old| Arc::ptr_eq(old, log));
         let Some(log) = found.dirty.iter().find(is_new) else {
             if timed && found.wants_checkpoint {
-                // Nothing else would raise the recovery point of a log that is hardly written to.
+                // Nothing else would advance the recovery point of a log with few writes.
                 shared.housekeeper.request_checkpoint();
             }
             return !found.waiting.is_empty() || !failed.is_empty();
@@ -75,7 +75,7 @@ async fn round(
         }
         match clean(shared, callbacks, log, stopped.clone()).await {
             Ok(Some(_)) => {}
-            // It is being truncated, switched or deleted, or the node stops.
+            // The log is being truncated or deleted or is changing its durability, or the node is stopping.
             Ok(None) | Err(CleanError::Changed) => failed.push(Arc::clone(log)),
             Err(error) => {
                 tracing::warn!(event = "compaction_put_off", log = log.dir_name(), %error, "compaction failed; retrying later");
@@ -85,10 +85,10 @@ async fn round(
     }
 }
 
-/// What there is to do.
+/// The logs that are ready for compaction, and those that must wait.
 #[derive(Default)]
 struct Found {
-    /// The log whose last turn is longest ago comes first, and among new ones the dirtiest.
+    /// The logs to compact, least recently compacted first. Among those not compacted yet, the dirtiest comes first.
     dirty: Vec<Arc<PartitionLog>>,
     waiting: Vec<Arc<PartitionLog>>,
     wants_checkpoint: bool,
@@ -143,7 +143,7 @@ async fn clean(
     Ok(run)
 }
 
-/// [`clean`] on a task of its own: a swap that has begun must end even if the caller goes away.
+/// Runs [`clean`] on its own task, because a swap that has begun must finish even if the caller is cancelled.
 pub(super) async fn clean_detached(
     shared: &Arc<Shared>,
     callbacks: Arc<Callbacks>,

@@ -1,4 +1,4 @@
-//! What the logs have seen of their disk, for the node's check of its health.
+//! Disk statistics of the logs, for the node's disk health check.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::LogManager;
 
-/// Logs whose files one call checks.
+/// The most logs whose files one call checks.
 const CHECKED_LOGS_MAX: usize = 128;
 
 /// Counters since the start. Reading them takes no lock, so a hanging write does not block it.
@@ -14,7 +14,7 @@ const CHECKED_LOGS_MAX: usize = 128;
 pub struct DiskActivity {
     /// Commits of the journal.
     pub commits: u64,
-    /// The time that they took.
+    /// The total duration of these commits.
     pub commit_time: Duration,
     /// Bytes appended to all logs.
     pub appended_bytes: u64,
@@ -23,7 +23,7 @@ pub struct DiskActivity {
 }
 
 impl DiskActivity {
-    /// Whether the commits since `before` were slow enough that other work should leave them room.
+    /// Whether the commits since `before` were so slow that background work should back off.
     #[must_use]
     pub fn has_slow_commits_since(&self, before: &Self) -> bool {
         crate::stats::are_commits_slow(
@@ -50,13 +50,14 @@ impl LogManager {
         }
     }
 
-    /// The journal file that is being written, if the next start would not find it.
+    /// Returns the journal file that is being written if it was removed, so that the next start would not find it.
     #[must_use]
     pub fn removed_journal_file(&self) -> Option<PathBuf> {
         self.shared.journal.files.removed_file()
     }
 
-    /// The same for the segments that are being written. Each `round` checks another part of many logs. May block.
+    /// Returns a segment that is being written although its file was removed. With many logs, each `round` checks a
+    /// different subset. May block.
     #[must_use]
     pub fn removed_segment(&self, round: usize) -> Option<PathBuf> {
         let logs = self.shared.housekeeper.dirty();

@@ -1,8 +1,8 @@
 //! Expires the idle producers of all logs, and keeps their state within its memory budget.
 //!
-//! No producer is refused. Over the budget, the expiration of the logs with a large producer state is
-//! halved until the state fits, but not below [`EXPIRATION_MS_MIN`]. Only on those logs can a retry
-//! within `producer.id.expiration.ms` be stored twice (I7).
+//! No producer is rejected. While the state exceeds the budget, the expiration of the logs with a large producer state
+//! is halved repeatedly, but not below [`EXPIRATION_MS_MIN`]. Only on those logs can a retry within
+//! `producer.id.expiration.ms` be stored twice (I7).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ impl LogManager {
     }
 }
 
-/// On the thread pool, because a log's lock may wait for the disk.
+/// Expires producers on the thread pool, because the holder of a log's lock may be waiting for the disk.
 async fn expire_after(logs: Vec<Arc<PartitionLog>>, expiration_ms: u64) {
     let mut unfinished = VecDeque::from(logs);
     while !unfinished.is_empty() {

@@ -1,4 +1,4 @@
-//! Syncs one log on request, whatever its durability. Logs that ask at the same time share a checkpoint.
+//! Syncs one log on request, whatever its durability. Concurrent requests share a checkpoint.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,7 +27,8 @@ impl PartitionLog {
             .push(Arc::clone(self));
         let (sender, done) = oneshot::channel();
         let shared = Arc::clone(self.shared());
-        // A task of its own: taken files must be synced even if the caller goes away.
+        // The checkpoint runs on its own task, because the files that it has taken must be synced even if the caller is
+        // cancelled.
         spawn_owner(&self.shared().env.exit, "log flush", async move {
             checkpoint_requested(&shared).await;
             let _ = sender.send(());

@@ -1,7 +1,7 @@
 //! The housekeeper: checkpoints when the journal needs one, prepares journal files, closes segment
 //! files when descriptors are scarce.
 //!
-//! Woken by events; by a timer only while a full disk has put something off. A file that failed to
+//! The housekeeper is woken by events, and by a timer only while work is postponed because of a full disk. A failed
 //! sync ends the process.
 
 use std::sync::Arc;
@@ -20,19 +20,20 @@ use crate::error::{FileError, LogError};
 use crate::log::{PartitionLog, Scope, Shared, sync};
 use crate::shared::backoff::Backoff;
 
-/// How long a full disk is given before what it put off is tried again.
+/// The delay before work that failed on a full disk is retried.
 const PUT_OFF: Duration = Duration::from_secs(5);
 
-/// How often a paced checkpoint looks at its schedule.
+/// How often a paced checkpoint checks its schedule.
 const PACE_TICK: Duration = Duration::from_millis(10);
 
-/// After this long without an append, there are no commits to make room for.
+/// After this long without an append, a checkpoint is no longer paced, because it delays no commits.
 const IDLE: Duration = Duration::from_secs(1);
 
 /// The most logs that are synced together.
 const CHECKPOINT_LOGS: usize = 256;
 
-/// The logs in parts that are synced together: each opens up to five more files for that.
+/// Splits the logs into groups that are synced together. The groups are limited, because each log opens up to five more
+/// files for its sync.
 pub(super) fn in_parts<'a>(
     shared: &Shared,
     logs: &'a [Arc<PartitionLog>],
@@ -40,7 +41,7 @@ pub(super) fn in_parts<'a>(
     logs.chunks((shared.options.open_files_max / 8).clamp(1, CHECKPOINT_LOGS))
 }
 
-/// Runs until told to close.
+/// Runs until `closed` is set.
 pub(super) async fn run(
     shared: Arc<Shared>,
     logs: Arc<Mutex<Logs>>,
@@ -56,7 +57,8 @@ pub(super) async fn run(
         };
         let again = tokio::select! {
             biased;
-            // First: a manager that is gone must begin no work in a directory that may be open again.
+            // This is checked first, because a closed manager must begin no work in a directory that may have been
+            // opened again.
             _ = closed.wait_for(|closed| *closed) => return,
             () = again => true,
             () = shared.housekeeper.woken() => false,
@@ -66,7 +68,7 @@ pub(super) async fn run(
         shared.housekeeper.set_busy(false);
         if let Err(error) = result {
             if error.is_full() {
-                // Nothing was promised yet: journal files and indexes are tried again later.
+                // No acknowledgement depends on this work yet, so journal files and indexes are retried later.
                 tracing::warn!(event = "housekeeping_put_off", %error, "log housekeeping failed; retrying later");
                 shared.housekeeper.put_off();
                 continue;
@@ -89,7 +91,7 @@ async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(
         done => done?,
     }
     let due = shared.is_checkpoint_due();
-    // Each is asked, because asking takes it back.
+    // Each flag is read before any is tested, because reading a flag also clears it.
     let is_requested = shared.housekeeper.take_request();
     let is_retried = again && shared.housekeeper.take_put_off();
     if shared.housekeeper.take_urgent() || shared.journal.files.wants_checkpoint() || is_retried {
@@ -104,7 +106,7 @@ async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(
     Ok(())
 }
 
-/// Gives way to slow commits while the journal has room.
+/// Preallocates journal files. While the journal has space, it backs off if commits are slow.
 async fn prepare_journal_files(shared: &Shared) -> Result<(), FileError> {
     let mut backoff = Backoff::new(shared);
     let pause = || {
@@ -135,7 +137,8 @@ async fn close_files(shared: &Arc<Shared>, logs: &Mutex<Logs>) -> Result<(), Fil
     Ok(())
 }
 
-/// [`checkpoint`] on a task of its own: what it took must be synced even if the caller goes away.
+/// Runs [`checkpoint`] on its own task, because the files that it has taken must be synced even if the caller is
+/// cancelled.
 pub(super) async fn checkpoint_detached(
     shared: &Arc<Shared>,
     scope: Scope,
@@ -151,7 +154,7 @@ pub(super) async fn checkpoint_detached(
         .map_err(LogError::File)
 }
 
-/// Syncs only `logs`, a few at a time, and gives way to slow commits between the steps.
+/// Syncs only `logs`, a few at a time, and backs off between the steps while commits are slow.
 pub(super) async fn checkpoint_only(
     shared: &Arc<Shared>,
     logs: Vec<Arc<PartitionLog>>,
@@ -176,7 +179,7 @@ pub(super) async fn checkpoint_only(
     done.await.map_err(|_| LogError::Closed)
 }
 
-/// Syncs every dirty log, says so in the journal, and frees the files no operation needs.
+/// Syncs every dirty log, records that in the journal, and frees the journal files that no operation needs.
 async fn checkpoint(shared: &Arc<Shared>, scope: Scope) -> Result<(), FileError> {
     let _alone = shared.housekeeper.checkpointing.lock().await;
     let needed_from = begin_checkpoint(shared).await?;
@@ -184,7 +187,7 @@ async fn checkpoint(shared: &Arc<Shared>, scope: Scope) -> Result<(), FileError>
     end_checkpoint(shared, needed_from).await
 }
 
-/// A checkpoint that nothing waits for. Other checkpoints may run between its steps.
+/// A checkpoint that is spread over time, because nothing waits for it. Other checkpoints may run between its steps.
 async fn paced_checkpoint(shared: &Arc<Shared>) -> Result<(), FileError> {
     let (state, clock) = (&shared.housekeeper, &shared.env.clock);
     let mut alone = state.checkpointing.lock().await;
@@ -230,8 +233,8 @@ fn is_awaited(shared: &Shared) -> bool {
 /// Returns the sequence of the oldest journal file that the checkpoint does not cover.
 async fn begin_checkpoint(shared: &Shared) -> Result<u64, FileError> {
     shared.housekeeper.start_checkpoint_count();
-    // What this checkpoint covers shall lie in files of its own, so that recovery need not read
-    // it. Without a free file the journal stays where it is, and the next checkpoint sees to it.
+    // The journal switches files, so that recovery need not read the operations that this checkpoint covers. Without a
+    // free file, the journal stays in its current file until the next checkpoint.
     let _ = shared.journal.queue.ask_for_next_file().await;
     // The file being written now is the oldest a concurrent append can go into.
     let needed_from = shared.journal.files.current_sequence();
@@ -258,7 +261,7 @@ async fn end_checkpoint(shared: &Shared, mut needed_from: u64) -> Result<(), Fil
     Ok(())
 }
 
-/// Syncs the logs that have requested it, and waits until the journal says so.
+/// Syncs the logs that have requested it, and waits until the journal has recorded that.
 pub(super) async fn checkpoint_requested(shared: &Arc<Shared>) {
     let _alone = shared.housekeeper.checkpointing.lock().await;
     let mut requested = std::mem::take(&mut *shared.housekeeper.flush_requests.lock());
@@ -268,7 +271,7 @@ pub(super) async fn checkpoint_requested(shared: &Arc<Shared>) {
     checkpoint_logs(shared, &requested, Scope::Everything).await;
 }
 
-/// Syncs logs and waits until the journal says so. The caller holds `HousekeeperState::checkpointing`.
+/// Syncs logs and waits until the journal has recorded that. The caller holds `HousekeeperState::checkpointing`.
 pub(super) async fn checkpoint_logs(
     shared: &Arc<Shared>,
     logs: &[Arc<PartitionLog>],
@@ -284,7 +287,7 @@ pub(super) async fn checkpoint_logs(
     }
 }
 
-/// Syncs some logs; what is to be waited for until the journal says so.
+/// Syncs one group of logs. Returns receivers that complete once the journal has recorded that.
 async fn checkpoint_some(
     shared: &Arc<Shared>,
     logs: &[Arc<PartitionLog>],
@@ -313,7 +316,7 @@ async fn checkpoint_some(
             }
         }
     }
-    // One line for all: what is full is full for every one of them.
+    // Only one warning is logged, because a full disk affects all logs alike.
     if let Some((log, error)) = put_off {
         tracing::warn!(event = "checkpoint_put_off", log, %error, "checkpoint failed; retrying later");
         shared.housekeeper.put_off();
@@ -324,7 +327,8 @@ async fn checkpoint_some(
         let log = &work.log;
         let wait = log.finish_checkpoint(work);
         if wait.is_none() && !log.is_deleted() {
-            // It changed meanwhile. If the journal waits for a file, this one may hold it up.
+            // The log changed during the checkpoint, so another one may be needed: the log may hold up a file that the
+            // journal waits for.
             shared.housekeeper.wake();
         }
         waits.extend(wait);

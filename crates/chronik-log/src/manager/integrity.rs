@@ -25,7 +25,7 @@ pub struct IntegrityStats {
     pub ranges_repaired: u64,
     /// Corrupt ranges that are not repaired.
     pub ranges_corrupt: usize,
-    /// When the oldest of those was found.
+    /// When the oldest unrepaired range was found.
     pub corrupt_since: Option<Instant>,
 }
 
@@ -40,12 +40,12 @@ impl LogManager {
         found.cloned().collect()
     }
 
-    /// Returns when a corrupt range was found since the last call. For one caller.
+    /// Waits until a corrupt range has been found since the last call. Only one task may call this.
     pub async fn damage_found(&self) {
         self.shared.integrity.damage_found.notified().await;
     }
 
-    /// Takes a segment that is suspected of damage: its log and base offset.
+    /// Takes the next segment for which a scrub was requested, as its log and base offset.
     #[must_use]
     pub fn take_scrub_request(&self) -> Option<(Arc<PartitionLog>, Offset)> {
         loop {
@@ -56,13 +56,13 @@ impl LogManager {
         }
     }
 
-    /// Returns when a scrub was requested since the last call. For one caller.
+    /// Waits until a scrub has been requested since the last call. Only one task may call this.
     pub async fn scrub_requested(&self) {
         self.shared.integrity.scrub_requested.notified().await;
     }
 
-    /// Compacted logs record their gaps from now on. No release that would leave those files outdated may open the
-    /// directory again.
+    /// Makes compacted logs record their gaps in `segment-gaps` from now on. After that, no older release that would
+    /// leave those files outdated may open the directory.
     pub fn enable_gap_files(&self) {
         self.shared
             .integrity
@@ -70,8 +70,8 @@ impl LogManager {
             .store(true, Ordering::Relaxed);
     }
 
-    /// The gaps of a compacted log without that file are corrupt ranges from now on. An earlier start has written it for
-    /// the logs of older releases.
+    /// From now on, treats the gaps of a compacted log without `segment-gaps` as corrupt ranges. An earlier start has
+    /// written that file for the logs of older releases.
     pub fn require_gap_files(&self) {
         self.shared
             .integrity

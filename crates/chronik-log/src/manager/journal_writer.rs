@@ -36,19 +36,20 @@ use crate::journal::queue::Next;
 use crate::journal::record::{LogId, Record};
 use crate::log::{Entry, PartitionLog, Shared};
 
-/// How often a blocked writer tries again by itself: disk space may return without an event.
+/// How often a blocked writer retries on a timer, because disk space may become free without any event.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// A commit takes no further entry beyond this, so that the first ones do not wait for a long backlog.
+/// A commit takes no more entries once it has this many bytes, so that its first entries do not wait for a long
+/// backlog.
 const COMMIT_BYTES: usize = 8 << 20;
 
-/// The journal's owner.
+/// The task that owns and writes the journal.
 #[derive(Debug)]
 pub(super) struct Writer {
     shared: Arc<Shared>,
     callbacks: Arc<Callbacks>,
     position: Position,
-    /// In the file of `position`.
+    /// The journal mark for the current file.
     mark: JournalMark,
     mark_file: Arc<MarkFile>,
     /// Frames with a lower sequence number are durable.
@@ -72,9 +73,9 @@ pub(super) struct Writer {
 /// Which file the writer switches to.
 #[derive(Clone, Copy)]
 enum Switch {
-    /// A free one in which a record of this size fits.
+    /// A free file in which a record of this size fits.
     ForRecord(usize),
-    /// The spare or a new one, because no checkpoint can free a file before.
+    /// The spare file or a new one, because no checkpoint can free a file until the writer has switched.
     LastResort,
 }
 
@@ -250,8 +251,8 @@ impl Writer {
         Ok((has_states || !checkpoint_helps) && self.rotate(Switch::LastResort).await?)
     }
 
-    /// Waits for a file, or for the records of a checkpoint, which arrive through the queue. Returns
-    /// false if nothing happened in time, so that the housekeeper is to be woken again.
+    /// Waits for a free file, or for the records of a checkpoint, which arrive through the queue. Returns false on a
+    /// timeout, after which the housekeeper must be woken again.
     async fn wait_for_housekeeper(&mut self, has_woken: bool) -> bool {
         let shared = &*self.shared;
         shared.journal.files.set_writer_blocked(true);
@@ -310,13 +311,13 @@ impl Writer {
             .next_multiple_of(FRAME_ALIGN)
     }
 
-    /// What is left of the current file, without `reserve` bytes at its end.
+    /// The space that is left in the current file, excluding `reserve` bytes at its end.
     fn fit_below(&self, reserve: u64) -> Fit {
         let limit = self.position.file.bytes.saturating_sub(reserve);
         Fit::new(self.position.at, limit, self.frame_max())
     }
 
-    /// Takes from the front what still fits into the current file.
+    /// Takes the held entries from the front that still fit into the current file.
     fn choose(&mut self) -> Vec<Entry> {
         // One block is reserved for the frame of `cover`.
         let reserve = if self.shared.journal.files.has_next() {
@@ -379,10 +380,10 @@ impl Writer {
         self.complete(bypassed)
     }
 
-    /// Waits for the descriptors that truncations and resets need, and holds them until those are applied. Once their
-    /// records are durable, they cannot be put off.
+    /// Waits for the descriptors that truncations and resets need, and holds them until those operations are applied.
+    /// The operations cannot be postponed once their records are durable.
     async fn reserve_descriptors(&self, entries: &[Entry]) -> Vec<Arc<dyn File>> {
-        /// Open only during a truncation, beside the segment that it leaves open.
+        /// The descriptors that a truncation opens temporarily, in addition to the segment that it leaves open.
         const TRANSIENT: usize = 4;
         let opens_files =
             |entry: &&Entry| matches!(entry.record, Record::Truncate { .. } | Record::Reset { .. });
@@ -416,7 +417,7 @@ impl Writer {
         self.chooser.on_committed(now, commit);
     }
 
-    /// Applies entries that are durable, and takes them off the queue's count.
+    /// Applies durable entries, and subtracts them from the queue's pending bytes.
     fn complete(&mut self, entries: Vec<Entry>) -> Result<(), FileError> {
         let bytes = bytes_of(&entries);
         let catalog_before = self.catalog_bytes;
@@ -569,7 +570,8 @@ impl Writer {
         Ok(true)
     }
 
-    /// Commits frames at the current position, with `before` bytes in front of it.
+    /// Writes and syncs frames at the current position. Their first `before` bytes, such as a file header, go in front
+    /// of that position.
     async fn write(&mut self, mut frames: Frames, before: u64) -> Result<(), FileError> {
         frames.close_frame(false);
         let next_sequence = frames.next_sequence();
@@ -634,7 +636,7 @@ impl Writer {
     }
 }
 
-/// Whether the creation of this very log is in the journal.
+/// Whether the journal has the creation of this log instance, rather than of another with the same id.
 fn is_known(logs: &BTreeMap<LogId, Arc<PartitionLog>>, log: &Arc<PartitionLog>) -> bool {
     logs.get(&log.id())
         .is_some_and(|known| Arc::ptr_eq(known, log))

@@ -1,4 +1,4 @@
-//! The directory names that logs have, so that no two logs share a directory.
+//! Tracks the directory names of the logs, so that no two logs share a directory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::log::PartitionLog;
 /// Directory names, compared as the filesystem compares them.
 #[derive(Debug, Default)]
 pub(super) struct DirectoryNames {
-    /// Each name in lower case, and as it is.
+    /// Each name in lower case and in its original spelling.
     names: BTreeSet<(String, String)>,
     ignores_case: bool,
 }
@@ -22,7 +22,7 @@ impl DirectoryNames {
         }
     }
 
-    /// The name under which a log has this directory.
+    /// If a log uses the directory `name`, returns that log's spelling of the name.
     pub(super) fn owner(&self, name: &str) -> Option<&str> {
         let folded = name.to_ascii_lowercase();
         let similar = self

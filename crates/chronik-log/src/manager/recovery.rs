@@ -1,13 +1,13 @@
-//! From a stopped data directory to logs and a fresh journal file.
+//! Recovers the logs of a stopped data directory, and starts a fresh journal file.
 //!
-//! Everything that is kept is written again: segment tails from the journal through the page
-//! cache, the journal's own tail into a new file. Only when that file is synced is its header
-//! written, the one durable marker that supersedes the old files. A crash before it starts over
-//! from the old ones. Keeps I1 and I13.
+//! Everything that is kept is written again: the segments' tails from the journal into the page cache, and the
+//! journal's own tail into a new file. The new file's header is written only after the file is synced. That header is
+//! the single durable marker that supersedes the old files, so after an earlier crash, recovery starts over from them.
+//! Keeps I1 and I13.
 //!
-//! A disk without space for that takes a second path, which needs none: the logs are synced as in a
-//! checkpoint, and only their states are written, to a journal file that is not in use. So does a journal with
-//! more to redo than two checkpoints' worth, as after a burst, whose copy would double the time of the start.
+//! If the disk has no space for a new file, recovery takes a second path, which needs none: the logs are synced as in a
+//! checkpoint, and only their states are written, to an unused journal file. It also takes that path if there is more
+//! than two checkpoints' worth to redo, as after a burst, because copying that would double the startup time.
 
 mod damage;
 
@@ -101,7 +101,7 @@ pub(super) async fn recover(
     let sync = |path: &std::path::Path, e| FileError::new("sync", path, e);
     let path = recovered.position.file.path.clone();
     let file = Arc::clone(&recovered.position.file.file);
-    // Syncs that do not depend on each other wait for a busy disk together.
+    // Independent syncs are started together, so that their waits for a busy disk overlap.
     let (contents, name) = (file.sync(), disk.sync_dir(&journal));
     contents.await.map_err(|e| sync(&path, e))?;
     name.await.map_err(|e| sync(&journal, e))?;
@@ -139,8 +139,8 @@ pub(super) async fn recover(
     Ok(recovered)
 }
 
-/// Brings the directories of all partitions into the kernel's cache, several at a time. The steps that
-/// use them list them one by one, and report the errors.
+/// Loads the directories of all partitions into the kernel's cache, several at a time. Errors are ignored, because
+/// later steps list the directories one by one and report them.
 fn list_directories(shared: &Shared) {
     let threads = shared.options.recovery_threads;
     if threads > 1
@@ -182,12 +182,12 @@ struct Replayed {
 struct Old {
     live: Vec<JournalFile>,
     dead: Vec<JournalFile>,
-    /// Those that a salvage could not use.
+    /// The files that a salvage could not use.
     lost: Vec<JournalFile>,
     damaged: bool,
 }
 
-/// The part that may block: reads the old journal, rewrites segments, fills the new file.
+/// The blocking part of recovery: reads the old journal, rewrites segments, and fills the new file.
 fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenError> {
     let Journal {
         mut scanned,
@@ -241,7 +241,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     } else {
         None
     };
-    // What was damaged before has been kept aside then.
+    // Only new damage counts, because the journal files with earlier damage were quarantined when it was found.
     let is_new = |loss: &Loss| !matches!(loss, Loss::Before | Loss::SharedDirectory(_));
     let damaged =
         is_untrusted || scanned.hole.is_some() || offline.iter().any(|(_, loss)| is_new(loss));
@@ -283,7 +283,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
 /// The journal as a start finds it.
 struct Journal {
     scanned: Scanned,
-    /// The unreadable files that a salvage gives up.
+    /// The unreadable files that a salvage abandons.
     lost_files: Vec<JournalFile>,
     /// Whether damage may hide records of any log.
     is_untrusted: bool,
@@ -348,7 +348,7 @@ fn plan_logs(
             )
         })
         .collect();
-    // A long log may take longer than all others together, so it does not wait for its turn.
+    // The longest logs are recovered first, because one of them may take longer than all others together.
     found.sort_by_key(|(_, found, _)| Reverse(found.state.recovery_point.offset));
     found
 }
@@ -365,7 +365,7 @@ fn prepare_fresh_file(
     let redone_bytes: u64 = found.iter().map(|(_, found, _)| found.size().0).sum();
     let is_copied = !shared.options.salvages && redone_bytes / 2 <= shared.options.checkpoint_bytes;
     let bytes = new_file_bytes(shared, found, scanned.deleted.len(), is_copied);
-    // A power cut may have taken the records from the segments too.
+    // The segments may need space too, because a power cut may have lost the records that are redone.
     let left = shared.options.cleaner_free_bytes_min;
     let needed = bytes + bytes.max(redone_bytes);
     let has_space = |dir| shared.journal.files.has_space_for(dir, needed, left);
@@ -388,7 +388,7 @@ fn prepare_fresh_file(
 }
 
 struct RecoveredLogs {
-    /// Includes the offline ones.
+    /// All logs, including the offline ones.
     logs: Vec<Arc<PartitionLog>>,
     offline: Vec<(PartitionKey, Loss)>,
     salvaged: BTreeMap<PartitionKey, Offset>,
@@ -463,8 +463,8 @@ fn recover_logs(
     })
 }
 
-/// A file for the states alone, on a disk without space for a new one. Unused files are cut to the
-/// size of a spare, which also leaves some space for the logs.
+/// Returns a journal file for the states alone, on a disk without space for a new file. Unused files are truncated to
+/// the size of a spare, which also frees some space for the logs.
 fn reuse_file(
     shared: &Shared,
     scanned: &mut Scanned,
@@ -492,7 +492,7 @@ fn reuse_file(
         file.clear()?;
         return Ok(file);
     }
-    // An earlier release kept no spare.
+    // A new file is the last resort, because an earlier release kept no spare.
     JournalFile::prepare(&*shared.env.disk, &shared.layout.journal(), slot, needed)
 }
 
@@ -557,7 +557,8 @@ fn loss_of(traced: &Traced, hole: bool) -> Option<Loss> {
     (hole && !traced.seen_after_hole).then_some(Loss::Unproven)
 }
 
-/// Room for the states, with the operations if they are copied, and at least a first file.
+/// The size of the new journal file: enough for the states, and for the operations if they are copied, but at least
+/// `journal_first_file_bytes`.
 fn new_file_bytes(shared: &Shared, found: &[PlannedLog], deleted: usize, is_copied: bool) -> u64 {
     let frame_max = shared.options.journal_frame_bytes_max as u64;
     let mut total = 0;
@@ -650,11 +651,12 @@ impl Fresh {
 #[derive(Default)]
 struct Retired {
     free: Vec<JournalFile>,
-    /// Those of them that need a sync first.
+    /// The free files that must be synced before they are reused.
     rewritten: Vec<Arc<dyn File>>,
 }
 
-/// Old files become free ones, of which the housekeeper removes the surplus. A damaged journal is kept aside.
+/// Turns the old journal files into free files; the housekeeper removes any surplus. The files of a damaged journal are
+/// renamed to `.damaged` instead.
 fn retire(shared: &Shared, old: Old) -> Result<Retired, FileError> {
     let disk = &*shared.env.disk;
     let mut retired = Retired::default();
@@ -674,7 +676,7 @@ fn retire(shared: &Shared, old: Old) -> Result<Retired, FileError> {
             && file.bytes.is_multiple_of(FRAME_ALIGN)
             && !file.has_corrupt_header()
         {
-            // A header is written only after the whole file was synced.
+            // A file with a header needs no rewrite, because a header is written only after the whole file was synced.
             if !matches!(file.header(), Ok(Some(_)))
                 && unless_out_of_space(file.rewrite_end())?.is_some()
             {
@@ -728,7 +730,7 @@ fn delete_directories(
     Ok(deleting)
 }
 
-/// Partition directories nobody knows.
+/// The partition directories that belong to none of `logs`.
 fn strays(shared: &Shared, logs: &[Arc<PartitionLog>]) -> Result<Vec<String>, FileError> {
     let root = &shared.layout.root;
     let entries = shared

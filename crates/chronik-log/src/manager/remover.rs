@@ -1,9 +1,9 @@
-//! The remover: takes files and directories of deleted segments and partitions off the disk.
+//! The remover: deletes the files and directories of deleted segments and partitions.
 //!
-//! On a task of its own, because it goes no faster than a bandwidth of its own, far above what a node
-//! can be written to: cleaning may be slow, but freeing space may not. While commits are slow, it gives way to them
-//! between two segments or partitions. What cannot be removed is reported and left for the next start, as is what is still to
-//! be done when the manager closes.
+//! The remover has its own task and its own rate limit, far above a node's write throughput, because compaction may be
+//! slow but freeing space must not be. While commits are slow, it backs off between segments or partitions. A file that
+//! cannot be removed is logged and left for the next start. Deletions that are pending when the manager closes are left
+//! for the next start too.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,20 +21,20 @@ use crate::log::Shared;
 use crate::shared::backoff::Backoff;
 use crate::shared::remover::Deletion;
 
-/// So much is freed per second.
+/// The most bytes that are freed per second.
 const BYTES_PER_SECOND: u64 = 1 << 30;
-/// How long a file waits for replies that are being sent from it: Kafka's `file.delete.delay.ms`. A
-/// consumer that is slower loses its connection and asks again.
+/// How long the removal of a file waits for zero-copy responses that are being sent from it, like Kafka's
+/// `file.delete.delay.ms`. A slower consumer loses its connection and fetches again.
 const LOANS_MAX: Duration = Duration::from_secs(60);
 
 struct Remover {
     shared: Arc<Shared>,
     bandwidth: Mutex<ByteRate>,
-    /// Files that have lost their name and wait for their loans, which are bounded.
+    /// Unlinked files that wait until their file regions are released. The number of regions is bounded.
     lent: JoinSet<(PathBuf, Arc<dyn File>)>,
 }
 
-/// Runs until told to stop.
+/// Runs until `stopped` is set.
 pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
     tokio::select! {
         () = Remover::new(shared, BYTES_PER_SECOND).work() => {}
@@ -89,11 +89,11 @@ impl Remover {
                 disk.sync_dir(root)
                     .await
                     .map_err(|e| FileError::new("sync", root, e))?;
-                // The old name cannot come back now: the journal may forget it.
+                // The rename is now durable, so the journal may drop the deletion record for the old name.
                 shared.remover.add_gone(was.iter().cloned().collect());
                 let dir = root.join(renamed);
                 let entries = match disk.list(&dir) {
-                    // An operator may have removed it to free space.
+                    // An operator may have removed the directory to free space.
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
                     listed => listed.map_err(|e| FileError::new("list", &dir, e))?,
                 };
@@ -130,14 +130,15 @@ impl Remover {
             .map_err(|e| FileError::new("remove", path, e))
     }
 
-    /// Leaves one step: freeing a large file at once stalls every other write.
+    /// Truncates a file step by step until at most one step is left, because freeing a large file at once stalls every
+    /// other write.
     async fn cut_in_steps(&self, path: &Path, file: &dyn File) -> Result<(), FileError> {
         let step = self.shared.options.delete_step_bytes.max(1);
         let failed = |e| FileError::new("truncate", path, e);
         let mut len = file.len().map_err(failed)?;
         while len > step {
-            // To whole steps: a cut within a page, or a folio of pages, puts zeros into the rest of it,
-            // and a socket may still have to send that.
+            // The length is rounded to whole steps, because a truncation inside a page or a folio zeroes the rest of
+            // it, which a socket may still have to send.
             len = (len - 1) / step * step;
             file.set_len(len).map_err(failed)?;
             let clock = &self.shared.env.clock;
@@ -196,7 +197,7 @@ pub(super) mod tests {
         let before = disk.ops();
         let mut remover = Remover::new(Arc::clone(&shared), 1000);
         remover.remove_file(path).await.unwrap();
-        // Ten cuts, and the removal of what is left.
+        // The operations are ten truncations and the removal of the rest.
         assert_eq!(disk.ops() - before, 11);
         assert_eq!(
             shared.env.clock.now(),

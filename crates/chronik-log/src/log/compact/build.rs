@@ -1,12 +1,13 @@
-//! The readings before a rewrite, which find the superseded records.
+//! Scans a log before it is rewritten, to find the superseded records.
 //!
 //! ```text
 //! keys of the dirty part ─(all shards done)─► rewrite
-//!     ▲         └─(the map gave up shards)─► mark the clean part ─┐
+//!     ▲         └─(the map dropped shards)─► mark the clean part ─┐
 //!     └──────────────────── next shards ──────────────────────────┘
 //! ```
-//! Keys that do not fit into memory cost further rounds of reading, and no further rewrite. The dirty part is cut short
-//! where it would need more than [`ROUNDS_MAX`], so that other logs get their turn.
+//! If the keys do not fit into memory, the log is scanned in several rounds, but still rewritten only once. The dirty
+//! part
+//! is cut short where it would need more than [`ROUNDS_MAX`] rounds, so that other logs get their turn.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use crate::codec_pool::CodecPool;
 
 const ROUNDS_MAX: usize = 16;
 
-/// What the readings work on.
+/// The segments to scan, and the resources and limits of the scans.
 #[derive(Debug)]
 pub(super) struct Input {
     pub(super) disk: Arc<dyn Disk>,
@@ -30,9 +31,9 @@ pub(super) struct Input {
     pub(super) clean: Vec<Source>,
     pub(super) dirty: Vec<Source>,
     pub(super) aborted: Aborted,
-    /// For the map. The bits of the dirty part take at most a quarter of that.
+    /// The memory limit of the key map. The bitmap of the dirty part takes at most a quarter as much.
     pub(super) bytes_max: usize,
-    /// An estimate. Further rounds need a bit for each.
+    /// The estimated number of clean records. With more than one round, each of them needs a bit of memory.
     pub(super) clean_records: u64,
 }
 
@@ -51,9 +52,9 @@ pub(super) struct Build {
 /// How a step ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Step {
-    /// So many bytes were read; there is more.
+    /// This many bytes were read, and the scan continues.
     More(u64),
-    /// The keys did not fit, and about so many rounds follow.
+    /// The keys did not fit into the map, and about this many more rounds follow.
     Rounds(u64),
     Done,
 }
@@ -70,7 +71,7 @@ impl Build {
         }
     }
 
-    /// Reads about a chunk.
+    /// Scans about one chunk of batches.
     pub(super) fn step(&mut self) -> Result<Step, CleanError> {
         let batches = self.walk.next()?;
         if batches.is_empty() || !batches.iter().all(|met| self.take(met)) {
@@ -81,7 +82,7 @@ impl Build {
         ))
     }
 
-    /// False if the reading ends before this batch.
+    /// Processes one batch. Returns false if the scan ends before this batch.
     fn take(&mut self, Met { header, batch, .. }: &Met) -> bool {
         let first = self.superseded.number(header);
         let has_keys = !header.is_control() && !self.input.aborted.contains(header);
@@ -109,10 +110,12 @@ impl Build {
         true
     }
 
-    /// Gives up shards until the map is within its limit, which one batch may exceed. False if the run must end here.
+    /// Drops shards until the key map is within its limit, which one batch may exceed. Returns false if the run must
+    /// end here.
     fn make_room(&mut self, records: usize) -> bool {
         let (keys, bytes_max) = (&mut self.superseded.keys, self.input.bytes_max);
-        // Later rounds have somewhat more or fewer keys, and should get as far as the first.
+        // Only the first round has to keep several shards. Later rounds may have somewhat more keys, and should still
+        // get as far as the first.
         let shards_min = if self.input.clean_records / 8 > bytes_max as u64 {
             SHARDS
         } else if keys.shards().start == 0 {

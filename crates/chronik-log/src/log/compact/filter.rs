@@ -1,14 +1,14 @@
-//! What becomes of each batch: the rules of compaction, on bytes alone.
+//! The rules of compaction: decides from the bytes of each batch whether to keep, rewrite or drop it.
 //!
-//! - A record stays if it is the last of its key among those that the pass covers, or lies beyond.
-//! - A record without a key goes.
-//! - A tombstone stays until its batch's delete horizon, which the first pass sets.
-//! - Data of an aborted transaction goes at once; a marker stays until a pass finds none of its
-//!   data, and then until a delete horizon.
-//! - Tombstones and markers also stay while another replica may need them (`removal`).
-//! - A batch that loses all its records goes too, unless it is the last of a producer with state
-//!   (I7), the first of a leader epoch (I2), or ends where this round ends: those stay without records,
-//!   and reads for consumers omit them.
+//! - A record is kept if it is the last of its key within the pass, or lies beyond the end of the pass.
+//! - A record without a key is removed.
+//! - A tombstone is kept until its batch's delete horizon, which the first pass sets.
+//! - Data of an aborted transaction is removed at once. A marker is kept until a pass finds none of
+//!   its data, and then until a delete horizon.
+//! - Tombstones and markers are also kept while another replica may need them (`removal`).
+//! - A batch that loses all its records is removed too, unless it is the last of a producer with state
+//!   (I7), the first of a leader epoch (I2), or ends where this round ends. Such a batch is kept as an
+//!   empty batch, and reads for consumers omit it.
 //!
 //! Keeps I11: the order of batches and every offset stay as they are.
 
@@ -30,7 +30,7 @@ use crate::producers::LastBatches;
 
 const DELETE_HORIZON_BIT: i16 = 1 << 6;
 
-/// What becomes of a batch.
+/// What compaction does with a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
     Keep,
@@ -38,12 +38,12 @@ pub(super) enum Verdict {
     Drop,
 }
 
-/// Records met and dropped.
+/// How many records a pass has read and dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Counted {
     pub(super) records: u64,
     pub(super) dropped: u64,
-    /// Whether any batch is not what it was.
+    /// Whether any batch was rewritten or dropped.
     pub(super) changed: bool,
 }
 
@@ -56,8 +56,8 @@ pub(super) struct Filter {
     pub(super) upto: Offset,
     pub(super) aborted: Aborted,
     pub(super) last_batches: LastBatches,
-    /// Where leader epochs begin. A follower learns that from the batches alone, and needs it as a
-    /// leader to find where other replicas diverge.
+    /// The start offsets of the leader epochs. A follower learns them from the batches alone, and needs them once it
+    /// leads, to find where other replicas diverge.
     pub(super) epoch_starts: BTreeSet<Offset>,
     /// Wall clock, in ms.
     pub(super) now: i64,
@@ -71,7 +71,7 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    /// Judges the next batch.
+    /// Decides whether to keep, rewrite or drop the next batch.
     pub(super) fn judge(&mut self, header: &Header, batch: &Bytes) -> Result<Verdict, BatchError> {
         let first = self.superseded.number(header);
         let verdict = if header.is_control() {
@@ -143,8 +143,8 @@ impl Filter {
             })?;
             Ok((bytes, dropped, tombstone))
         });
-        // Its checksum fits, so an earlier release stored it unvalidated, or it needs more memory
-        // than this node has. It stays as it is, and only its own keys are not compacted.
+        // The batch's checksum is valid, so either an earlier release stored it unvalidated, or reading it needs more
+        // memory than this node has. The batch is kept unchanged, and only its own keys are not compacted.
         let Ok((bytes, dropped, tombstone)) = read else {
             return Ok(Verdict::Keep);
         };
@@ -160,7 +160,7 @@ impl Filter {
         }
         let stays = |record: StoredRecord<'_>| dropped.binary_search(&record.offset).is_err();
         match self.retain(batch, bytes, new_horizon, stays) {
-            // Rewriting takes more memory than reading did.
+            // The batch is kept unchanged, because rewriting it needs more memory than the budget allows.
             Err(BatchError::OverBudget) => {
                 self.counted.dropped -= gone;
                 Ok(Verdict::Keep)
@@ -172,7 +172,7 @@ impl Filter {
         }
     }
 
-    /// Notes the first tombstone that stays in a batch, if the batch has a delete horizon.
+    /// Records the first tombstone that is kept in a batch, if the batch has a delete horizon.
     fn note_kept(&mut self, tombstone: Option<Offset>, horizon: Option<i64>) {
         if let Some((first, horizon)) = tombstone.zip(horizon) {
             let kept = self.kept.get_or_insert(KeptTombstones { first, horizon });
@@ -180,7 +180,7 @@ impl Filter {
         }
     }
 
-    /// Whether a record stays; `horizon` is the delete horizon of its batch.
+    /// Whether a record is kept. `horizon` is the delete horizon of its batch.
     fn stays(&self, record: StoredRecord<'_>, number: RecordNumber, horizon: Option<i64>) -> bool {
         let is_last = |key| !self.superseded.contains(number, key);
         let in_time = record.has_value
@@ -201,7 +201,8 @@ impl Filter {
         match BatchHeader::parse(batch)?.codec()? {
             Codec::None => job(CodecLimits::NONE),
             codec => {
-                // The producer's level is unknown, and the default level may compress less.
+                // The output may grow, because the producer's compression level is unknown and the default level may
+                // compress less.
                 let size = batch.len().saturating_mul(2);
                 let demand = rewrite_demand(batch, codec.into(), decompressed_bytes, size);
                 self.codecs.run_blocking(demand, job)
@@ -209,7 +210,7 @@ impl Filter {
         }
     }
 
-    /// What becomes of a batch of which no record stays.
+    /// Decides whether a batch with no records left is dropped or kept as an empty batch.
     fn emptied(&self, header: &Header, batch: &Bytes) -> Result<Verdict, BatchError> {
         let is_last_of_producer =
             header
@@ -241,7 +242,7 @@ pub(in crate::log) fn shows_compaction(header: &Header, previous_end: Offset) ->
     offsets != i64::from(header.count) || delete_horizon(header).is_some()
 }
 
-/// Until when the tombstones of a batch stay, in ms, if a pass has met it.
+/// The time until which the tombstones of a batch are kept, in ms. Returns `None` if no pass has set it yet.
 fn delete_horizon(header: &Header) -> Option<i64> {
     (header.attributes & DELETE_HORIZON_BIT != 0).then_some(header.base_timestamp)
 }

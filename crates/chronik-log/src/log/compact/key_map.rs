@@ -1,10 +1,10 @@
-//! The number of each key's latest record, in bounded memory.
+//! Maps each key to the number of its latest record, in bounded memory.
 //!
-//! A cheap hash divides the keys into shards. A map holds a range of shards and ignores all other keys, so it frees memory by
-//! giving up shards. Each shard grows by itself, so the map never exists twice.
+//! A cheap hash divides the keys into shards. A map holds a range of shards and ignores all other keys, so it can free
+//! memory by dropping shards. Each shard grows separately, so growing never copies the whole map.
 //!
-//! A slot has 96 bits of a second hash. That hash depends on a secret drawn for each run, so no client can choose keys
-//! that collide. By chance, two of a billion keys do with a probability below 10^-13.
+//! A slot stores 96 bits of a second hash. That hash depends on a secret that is chosen for each run, so no client can
+//! choose keys that collide. The probability of an accidental collision among a billion keys is below 10^-13.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::ops::Range;
@@ -19,7 +19,7 @@ struct Slot {
     record: u32,
 }
 
-/// No record has this number.
+/// The record number that marks a free slot.
 const FREE: u32 = u32::MAX;
 
 /// A key of one of the map's shards.
@@ -75,7 +75,8 @@ impl KeyMap {
         self.freed_bytes += bytes;
     }
 
-    /// Freed tables are too small for those that follow, so the allocator would keep as much again as the map has.
+    /// Returns freed memory to the operating system. Freed tables are too small to be reused for the larger ones that
+    /// follow, so the allocator would otherwise retain as much memory again as the map uses.
     fn release_freed(&mut self) {
         if self.freed_bytes > (self.bytes / 8).max(8 << 20) {
             self.freed_bytes = 0;
@@ -83,7 +84,7 @@ impl KeyMap {
         }
     }
 
-    /// Empties the map, and goes on to the following shards in the same memory.
+    /// Empties the map and moves on to the next range of shards, reusing the memory.
     pub(super) fn advance(&mut self) {
         self.first_shard = self.shards().end;
         while self.shards().end > SHARDS {
@@ -95,7 +96,7 @@ impl KeyMap {
         }
     }
 
-    /// `None` for a key of another shard.
+    /// Returns `None` if the key's shard is not in this map.
     #[expect(
         clippy::cast_possible_truncation,
         reason = "any bits of a hash will do"
@@ -116,7 +117,8 @@ impl KeyMap {
         })
     }
 
-    /// Notes a record with this key, and returns the earlier of it and the key's latest record so far.
+    /// Inserts a record with this key. If the key already has another record, returns the earlier of the two, which is
+    /// superseded.
     pub(super) fn put(&mut self, key: HashedKey, record: u32) -> Option<u32> {
         assert!(record != FREE, "too many records in one compaction");
         self.release_freed();
@@ -137,11 +139,13 @@ impl KeyMap {
             return None;
         }
         slot.record = known.max(record);
-        // A batch is read twice if its codec needs more memory than expected.
+        // The same record can be inserted twice, because a batch is read again if its codec needs more memory than
+        // expected.
         (known != record).then(|| known.min(record))
     }
 
-    /// Loads the first slot of each key into the processor's cache. Unlike those of [`Self::put`], these loads overlap.
+    /// Loads the first slot of each key into the processor's cache. These memory loads overlap, unlike the loads in
+    /// [`Self::put`].
     pub(super) fn prefetch(&self, keys: impl Iterator<Item = HashedKey>) {
         let slots = keys.filter_map(|key| {
             let shard = &self.shards[key.shard];
@@ -159,12 +163,13 @@ impl KeyMap {
 }
 
 impl Shard {
-    /// Keeps the order of hashes, so that growing writes the new table from front to back.
+    /// The first slot to probe for a hash. Slots follow the order of the hashes, so that growing writes the new table
+    /// from front to back.
     const fn home(&self, hash: [u32; 3]) -> usize {
         ((hash[0] as u64 * self.slots.len() as u64) >> 32) as usize
     }
 
-    /// Where a hash is, or would be. There is always a free slot.
+    /// The slot that holds a hash, or the free slot in which to insert it. There is always a free slot.
     fn find(&self, hash: [u32; 3]) -> usize {
         let mut at = self.home(hash);
         while self.slots[at].record != FREE && self.slots[at].hash != hash {
@@ -177,7 +182,7 @@ impl Shard {
         at
     }
 
-    /// Returns the added bytes.
+    /// Enlarges the table, and returns the number of bytes added.
     fn grow(&mut self) -> usize {
         let added = self.slots.len() / 2 + 4;
         let larger = vec![

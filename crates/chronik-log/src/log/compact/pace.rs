@@ -1,4 +1,4 @@
-//! Throttles a compaction, by its rate and while commits are slow, and stops it when the manager closes.
+//! Throttles a compaction to its configured rate and while commits are slow, and stops it when the log manager closes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,11 +10,11 @@ use crate::config::MaintenanceOptions;
 use crate::log::Shared;
 use crate::shared::backoff::Backoff;
 
-/// How fast a compaction may go, and whether it may go on.
+/// The throttle and the stop signal of a compaction.
 #[derive(Debug)]
 pub(crate) struct Pace {
     shared: Arc<Shared>,
-    /// Tells that there may be another rate.
+    /// Signals that the configured rate may have changed.
     upkeep: watch::Receiver<MaintenanceOptions>,
     stopped: watch::Receiver<bool>,
     backoff: Backoff,
@@ -30,8 +30,8 @@ impl Pace {
         }
     }
 
-    /// Counts bytes read and written, and waits as long as they should have taken. An error once
-    /// the manager closes.
+    /// Counts the bytes read and written, and waits as long as the rate limit requires for them. Fails once the log
+    /// manager closes.
     pub(crate) async fn spend(&mut self, read: u64, written: u64) -> Result<(), CleanError> {
         let Self {
             shared,
@@ -52,7 +52,7 @@ impl Pace {
             if now < due {
                 tokio::select! {
                     () = clock.sleep_until(due) => {}
-                    // What was to be waited for at the old rate is forgotten.
+                    // A change of the settings cancels the delay that was computed at the old rate.
                     _ = upkeep.changed() => {}
                 }
             }
@@ -70,7 +70,7 @@ impl Pace {
         Ok(())
     }
 
-    /// Counts records that are gone.
+    /// Counts the records that compaction has removed.
     pub(crate) fn dropped(&self, records: u64) {
         let stats = &self.shared.stats;
         stats

@@ -1,4 +1,5 @@
-//! What of a log may be compacted, whether it is worth it, and in which groups: on facts alone.
+//! Decides from segment metadata alone which part of a log may be compacted, whether that is worthwhile, and how to
+//! group the segments.
 //!
 //! ```text
 //! log start ... cleaned offset ... end of what may be cleaned ... active segment
@@ -7,12 +8,12 @@
 
 use chronik_types::Offset;
 
-/// Segments rewritten into one at most: they are renamed under the log's lock.
+/// The most segments that are merged into one. The limit exists because they are renamed under the log's lock.
 const GROUP_SEGMENTS_MAX: usize = 64;
-/// A position in an offset index is an i32 for Kafka.
+/// The largest size of a log file, because Kafka's offset index stores positions as i32.
 const LOG_BYTES_MAX: u64 = (u32::MAX >> 1) as u64;
 
-/// What matters of a closed segment.
+/// The metadata of a closed segment that compaction needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Facts {
     pub(super) base: Offset,
@@ -23,23 +24,23 @@ pub(super) struct Facts {
     pub(super) index_bytes: u64,
     /// The greatest timestamp, in ms.
     pub(super) newest: Option<i64>,
-    /// The first batch's timestamp, or when the segment was begun, in ms.
+    /// The first batch's timestamp, or the segment's creation time, in ms.
     pub(super) oldest: i64,
-    /// Whether all of it is synced and below the recovery point.
+    /// Whether the whole segment is synced and below the recovery point.
     pub(super) settled: bool,
 }
 
-/// Rules and positions that decide.
+/// The settings and offsets that determine what is compacted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Limits {
-    /// Below it compaction has been (exclusive).
+    /// The cleaner offset: the log is compacted below it.
     pub(super) cleaned: Offset,
     /// High watermark or last stable offset (exclusive).
     pub(super) stable: Offset,
     /// Wall clock, in ms.
     pub(super) now: i64,
-    /// Bytes of markers in the clean part that a pass would remove. They count as dirty in the ratio: else
-    /// each pass would raise the amount of new data that the next one waits for.
+    /// The bytes of markers in the clean part that a pass would remove. They count as dirty in the ratio, because
+    /// otherwise each pass would raise the amount of new data that the next one waits for.
     pub(super) expired_bytes: u64,
     pub(super) dirty_millionths_min: u32,
     pub(super) lag_ms_min: u64,
@@ -53,7 +54,7 @@ pub(super) struct Limits {
 pub(super) struct Dirtiness {
     /// Where the dirty part begins.
     pub(super) first: Offset,
-    /// Where it ends (exclusive): the end of a segment.
+    /// Where the dirty part ends (exclusive). This is the end of a segment.
     pub(super) end: Offset,
     pub(super) clean_bytes: u64,
     pub(super) dirty_bytes: u64,
@@ -62,7 +63,7 @@ pub(super) struct Dirtiness {
 }
 
 impl Dirtiness {
-    /// Dirty bytes of all that may be cleaned, in millionths.
+    /// The dirty ratio: the dirty share of the cleanable bytes, in millionths.
     pub(super) fn millionths(&self) -> u32 {
         let total = self.clean_bytes + self.dirty_bytes;
         let expired = self.expired_bytes.min(self.clean_bytes);
@@ -72,14 +73,14 @@ impl Dirtiness {
     }
 }
 
-/// What is to be done.
+/// Whether and when to compact a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Decision {
-    /// Compact this.
+    /// The log should be compacted now, over this dirty range.
     Clean(Dirtiness),
-    /// Something is dirty that time, a sync or the high watermark holds back.
+    /// There is dirty data, but compaction must wait for a compaction lag, a sync or the high watermark.
     Later,
-    /// Nothing before another segment is closed.
+    /// There is nothing to compact until another segment is closed.
     Nothing,
 }
 
@@ -110,7 +111,7 @@ pub(super) fn measure(segments: &[Facts], limits: &Limits, held_back_too: bool) 
     found
 }
 
-/// An estimate by offsets, rounded down.
+/// Estimates the bytes of a segment below `offset` from their share of its offsets, rounded down.
 fn bytes_below(segment: &Facts, offset: Offset) -> u64 {
     let offsets = |end: Offset| u128::try_from(end.get() - segment.base.get()).unwrap_or(0);
     let bytes = u128::from(segment.bytes) * offsets(offset) / offsets(segment.next).max(1);
@@ -152,8 +153,8 @@ fn is_overdue(segments: &[Facts], limits: &Limits) -> bool {
     })
 }
 
-/// Cuts the segments that begin below `upto` into groups, each to be rewritten as one segment
-/// within the limits of a segment.
+/// Splits the segments that begin below `upto` into groups. Each group is rewritten as one segment, so it must stay
+/// within a segment's limits.
 pub(super) fn groups(segments: &[Facts], upto: Offset, limits: &Limits) -> Vec<Vec<Facts>> {
     let mut groups: Vec<Vec<Facts>> = Vec::new();
     let (mut bytes, mut index_bytes) = (0, 0);

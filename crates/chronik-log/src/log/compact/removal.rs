@@ -1,8 +1,8 @@
 //! Which tombstones and transaction markers compaction may remove (decision 0032).
 //!
-//! Every replica has compacted its log below the *removal offset*, so none has a value or an aborted
-//! record that a tombstone or marker there applies to. The partition's leader decides that offset. It is
-//! durable before a pass relies on it, in the file `removal-offset`:
+//! Every replica has compacted its log below the *removal offset*. So no replica still has a value or an aborted record
+//! to which a tombstone or marker below that offset applies. The partition's leader decides the offset. Before a pass
+//! relies on it, it is made durable in the file `removal-offset`:
 //!
 //! ```text
 //! 0                          the format's version
@@ -32,9 +32,9 @@ const FILE: &str = "removal-offset";
 /// How a log relates to the other replicas of its partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReplicaStanding {
-    /// There are none, so the removal offset follows this log's compaction.
+    /// There are no other replicas, so the removal offset follows this log's own compaction.
     Sole,
-    /// The log has everything that is committed.
+    /// The log has all committed records.
     CaughtUp,
     /// The log may lack committed records.
     Behind,
@@ -43,9 +43,10 @@ pub enum ReplicaStanding {
 /// What the replicas of a partition compare before they exchange records. Offsets are exclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CleanupOffsets {
-    /// Below it the log has no record that a tombstone or marker there applies to. At least `removal`.
+    /// Below this offset, the log has no record left that a tombstone or marker in that range would delete or abort. It
+    /// is at least `removal`.
     pub cleaned: Offset,
-    /// Below it tombstones and markers may be missing.
+    /// Below this offset, tombstones and markers may have been removed.
     pub removal: Offset,
     /// Whether the log is being rebuilt, so that an old log is kept beside it.
     pub has_old_log: bool,
@@ -55,7 +56,8 @@ pub struct CleanupOffsets {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct KeptTombstones {
     pub(super) first: Offset,
-    /// The latest of their delete horizons, in ms. With the earliest, a log could be rewritten for each.
+    /// The latest of their delete horizons, in ms. Using the earliest could cause one rewrite of the log for each
+    /// tombstone.
     pub(super) horizon: i64,
 }
 
@@ -82,29 +84,29 @@ struct Record {
     kept: Option<KeptTombstones>,
 }
 
-/// A log's removal offset, and what waits for it.
+/// A log's removal offset, and the tombstones and markers that wait for it to advance.
 #[derive(Debug, Default)]
 pub(in crate::log) struct Removal {
     current: Record,
     stored: Record,
-    /// The records that superseded what is missing from this log lie below this offset. `None` if that is
-    /// not known, because the log was recovered or has taken batches that another replica had compacted.
+    /// Every record that compaction removed from this log was superseded by a record below this offset. `None` if that
+    /// is not known, because the log was recovered or has appended batches that another replica had compacted.
     superseding_end: Option<Offset>,
-    /// `superseding_end` at the last pass that set delete horizons of markers. Until every replica has
-    /// compacted that far, one of them may still have data of those transactions, and needs the marker.
+    /// The value of `superseding_end` at the last pass that set delete horizons of markers. Until every replica has
+    /// compacted that far, a replica may still have data of those transactions, and so needs their markers.
     markers_end: Option<Offset>,
-    /// Of the last pass.
+    /// The markers that the last pass kept.
     pub(super) kept_markers: KeptMarkers,
 }
 
 impl Removal {
-    /// The log was truncated, or its cleaner offset was moved back.
+    /// Called when the log was truncated, or its cleaner offset was moved back.
     pub(super) fn on_cut(&mut self) {
         (self.superseding_end, self.markers_end) = (None, None);
         self.kept_markers = KeptMarkers::default();
     }
 
-    /// The log takes batches from a part of another replica that may be compacted.
+    /// Called when the log receives batches that another replica may have compacted.
     pub(in crate::log) const fn on_compacted_batches(&mut self) {
         self.superseding_end = None;
     }
@@ -123,8 +125,8 @@ impl PartitionLog {
         }
     }
 
-    /// All replicas have compacted below `offset`. Returns whether the removal offset has moved; it
-    /// never passes this log's own compaction.
+    /// Raises the removal offset, given that all replicas have compacted below `offset`. It never passes this log's own
+    /// cleaner offset. Returns whether it has moved.
     pub fn raise_removal_offset(self: &Arc<Self>, offset: Offset) -> bool {
         let mut state = self.lock();
         let offset = offset.min(state.cleaned);
@@ -137,7 +139,8 @@ impl PartitionLog {
         has_moved
     }
 
-    /// Sets the removal offset durably. An empty log takes that of the log that it is about to replicate.
+    /// Sets the removal offset durably. An empty log adopts the removal offset of the log that it is about to
+    /// replicate.
     pub async fn set_removal_offset(&self, offset: Offset) -> Result<(), LogError> {
         let _alone = self.rewriting.lock().await;
         let disk = &*self.shared.env.disk;
@@ -149,7 +152,7 @@ impl PartitionLog {
             let owner = open_if_there(disk, &self.dir.join(OWNER_FILE), OpenMode::ReadWrite)?;
             (Record { offset, kept }, owner)
         };
-        // Recovery ignores a directory that does not name its topic.
+        // The owner file is synced first, because recovery ignores a directory that does not name its topic.
         if let Some(owner) = owner
             && let Err(e) = owner.sync().await
         {
@@ -161,7 +164,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// A pass has ended and has kept these tombstones.
+    /// Stores which tombstones a finished pass has kept.
     pub(super) async fn note_kept(&self, kept: Option<KeptTombstones>) -> Result<(), CleanError> {
         self.lock().cleaning.removal.current.kept = kept;
         self.store_removal().await
@@ -181,10 +184,10 @@ impl PartitionLog {
         }
     }
 
-    /// The caller holds `rewriting`.
+    /// Writes the file durably. The caller holds `rewriting`.
     async fn write_removal(&self, record: Record) -> Result<(), CleanError> {
         let disk = &self.shared.env.disk;
-        // The directory of a deleted log may already be another topic's.
+        // If the log was deleted, its directory may already belong to another topic.
         let check = |state: &State| match state.gate {
             Gate::Deleted | Gate::Offline => Err(CleanError::Changed),
             Gate::Open | Gate::Busy => Ok(()),
@@ -211,7 +214,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Reads the file after a stop, once the cleaner offset is known.
+    /// Reads the file during recovery, once the cleaner offset is known.
     pub(super) fn load_removal(&self, state: &mut State) -> Result<(), FileError> {
         let path = self.dir.join(FILE);
         let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
@@ -222,7 +225,8 @@ impl PartitionLog {
         if let Some(record) = Record::decode(&bytes) {
             (removal.current, removal.stored) = (record, record);
         } else {
-            // Too high an offset causes a needless rebuild; too low a one would hide a needed one.
+            // The cleaner offset is the safe fallback: too high a removal offset only causes a needless rebuild, while
+            // too low a one would hide that a rebuild is needed.
             removal.current.offset = state.cleaned;
             tracing::warn!(event = "removal_offset_ignored", path = %path.display(), "the removal offset is corrupt; using the cleaner offset instead");
         }
@@ -230,12 +234,12 @@ impl PartitionLog {
     }
 }
 
-/// When the tombstones that the last pass kept call for a pass of their own.
+/// When a pass is due just to remove the tombstones that the last pass kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Expiry {
     Now,
     Later,
-    /// Not before the removal offset has moved.
+    /// No pass is due until the removal offset has advanced.
     Never,
 }
 
@@ -260,7 +264,7 @@ impl State {
         let Some(kept) = kept.filter(|kept| kept.first < end && self.log_start < end) else {
             return Expiry::Never;
         };
-        // A pass ends with a segment, and needs the outcomes of all transactions before.
+        // A pass must end at a segment boundary, and needs the outcomes of all transactions below that boundary.
         let has_end = dirty.dirty_bytes > 0 || segments.iter().any(|s| s.next == self.cleaned);
         match kept.horizon <= limits.now && has_end && self.cleaned <= limits.stable {
             true => Expiry::Now,
@@ -275,7 +279,8 @@ impl State {
             (ReplicaStanding::Sole, _) => Some(offset),
             (ReplicaStanding::CaughtUp, None) => Some(Offset::ZERO),
             (ReplicaStanding::CaughtUp, Some(end)) => (end <= offset).then_some(end),
-            // A marker that it has replicated may be superseded by records that it still lacks.
+            // A marker that this log has replicated may belong to data that was superseded by records that the log
+            // still lacks.
             (ReplicaStanding::Behind, _) => None,
         }
     }
@@ -289,7 +294,7 @@ impl State {
         }
     }
 
-    /// Decides for a pass that begins now, and reads keys at most up to `end`.
+    /// Decides what may be removed by a pass that begins now and reads keys at most up to `end`.
     pub(super) fn plan_removal(&mut self, standing: ReplicaStanding, end: Offset) -> Removable {
         let (offset, markers_below) = (self.removal_offset(standing), self.markers_below(standing));
         let removal = &mut self.cleaning.removal;

@@ -1,4 +1,4 @@
-//! The second reading of a pass: a group of segments goes through the filter into one new file.
+//! The second phase of a pass: writes a group of segments through the filter into one new file.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use crate::error::FileError;
 use crate::log::Shared;
 use crate::log::segment::Segment;
 
-/// The greatest size of a log file: a position in an index is an i32 for Kafka.
+/// The largest size of a log file, because Kafka's index stores positions as i32.
 const LOG_BYTES_MAX: u64 = (u32::MAX >> 1) as u64;
 
 /// An open file and its path.
 type Named = (PathBuf, Arc<dyn File>);
 
-/// A group on its way into its new segment.
+/// The rewrite of one group of segments into a new segment.
 #[derive(Debug)]
 pub(super) struct Rewrite {
     pub(super) shared: Arc<Shared>,
@@ -30,7 +30,7 @@ pub(super) struct Rewrite {
 }
 
 impl Rewrite {
-    /// Reads and writes about a chunk; the bytes read and written, or `None` at the end.
+    /// Rewrites about one chunk. Returns the bytes read and written, or `None` at the end.
     pub(super) fn step(&mut self, filter: &mut Filter) -> Result<Option<(u64, u64)>, CleanError> {
         let met = self.walk.next()?;
         if met.is_empty() {
@@ -70,7 +70,7 @@ impl Rewrite {
             self.note(&header)?;
         }
         let file = self.cleaned.file_to_write(&self.shared)?;
-        // Spread over the pass: the sync at its end shall not find all of it.
+        // Writeback is spread over the pass, so that the final sync does not have to write everything at once.
         file.start_writeback(at, self.cleaned.size - at);
         Ok(())
     }
@@ -79,7 +79,7 @@ impl Rewrite {
         self.cleaned.note(&self.shared, header, self.index_interval)
     }
 
-    /// The files to sync, made if there is nothing in them.
+    /// Returns the files to sync, and creates any that are still empty.
     pub(super) fn files(&mut self) -> Result<Vec<Named>, FileError> {
         let disk = &*self.shared.env.disk;
         let path = &self.cleaned.path;

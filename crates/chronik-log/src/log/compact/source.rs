@@ -1,5 +1,4 @@
-//! Reading closed segments batch by batch, checking everything: what is rewritten must be what
-//! was written.
+//! Reads closed segments batch by batch, and verifies every batch so that compaction never rewrites corrupt data.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -20,11 +19,11 @@ pub(super) const CHUNK_BYTES: usize = 1 << 20;
 /// Why a log was not compacted.
 #[derive(Debug)]
 pub(crate) enum CleanError {
-    /// The disk refused.
+    /// A file operation failed.
     File(FileError),
-    /// A segment is not what it should be.
+    /// A segment is corrupt.
     Corrupt(Corruption),
-    /// The log was truncated, deleted or closed meanwhile: nothing is wrong.
+    /// The log was truncated, deleted or closed during the pass. This is not a fault.
     Changed,
 }
 
@@ -71,8 +70,8 @@ impl fmt::Display for Corruption {
     }
 }
 
-/// A segment's file as it was when the pass was planned. Opened when its turn comes: a log may
-/// have more segments than there are descriptors.
+/// A segment's file as it was when the pass was planned. It is opened only when the pass reaches it, because a log may
+/// have more segments than there are file descriptors.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub(super) base: Offset,
@@ -102,7 +101,7 @@ impl Source {
         file.ok_or(CleanError::Changed)
     }
 
-    /// Whole batches from `position` on, at least one.
+    /// Reads whole batches from `position` on, at least one.
     fn read(&self, file: &dyn File, position: u64) -> Result<Bytes, CleanError> {
         let left = usize::try_from(self.size - position).unwrap_or(usize::MAX);
         let mut want = CHUNK_BYTES.min(left);
@@ -134,7 +133,7 @@ pub(super) struct Walk {
     end: Offset,
 }
 
-/// A batch, where it begins, and its segment's place among the sources.
+/// A batch, with its file position and the index of its segment among the sources.
 pub(super) struct Met {
     pub(super) source: usize,
     pub(super) position: u64,
@@ -154,7 +153,7 @@ impl Walk {
         }
     }
 
-    /// The next batches, all of one segment; none at the end.
+    /// Returns the next batches, all from one segment. The result is empty at the end.
     pub(super) fn next(&mut self) -> Result<Vec<Met>, CleanError> {
         while let Some(source) = self.sources.get(self.at) {
             if self.position >= source.size {

@@ -33,7 +33,8 @@ impl PartitionLog {
         self.remove_cleaned(facts.base)?;
         let mut replacement = intact.batches.to_vec();
         if intact.next_offset < damage.offsets.end {
-            // The rest of the range must not look like a gap that compaction has left.
+            // Zeros keep the unrepaired rest of the range corrupt, so that it does not look like a gap left by
+            // compaction.
             replacement.extend([0; HEADER_BYTES]);
         }
         let range = damage.bytes.clone();
@@ -65,7 +66,8 @@ impl PartitionLog {
             .await?)
     }
 
-    /// Only a closed and checkpointed segment can be swapped: brings that about for a later attempt.
+    /// Only a closed and checkpointed segment can be swapped. If necessary, this rolls the segment and requests a
+    /// checkpoint, so that a later attempt succeeds.
     fn plan_splice(
         self: &Arc<Self>,
         damage: &Damage,

@@ -1,7 +1,7 @@
-//! Which records have a later record with the same key: one bit for each.
+//! Tracks which records are superseded by a later record with the same key, with one bit per record.
 //!
-//! Records are numbered in the order of the log, separately in its clean and its dirty part, because offsets may be sparse.
-//! Every reading of a run gives the same numbers: repairs wait for the cleaner's lock, and a truncation aborts the run.
+//! Records are numbered in log order, separately in the clean and the dirty part, because offsets may be sparse. Every
+//! scan of a run assigns the same numbers, because repairs wait for the cleaner's lock and a truncation aborts the run.
 
 use bytes::Bytes;
 use chronik_protocol::{StoredRecord, for_each_record, read_demand};
@@ -12,7 +12,7 @@ use super::key_map::{HashedKey, KeyMap};
 use crate::batch::Header;
 use crate::codec_pool::CodecPool;
 
-/// Keys whose slots are fetched from memory together.
+/// How many keys have their slots prefetched together.
 const KEYS_AT_ONCE: usize = 32;
 
 /// A record's number within its part of the log.
@@ -25,7 +25,7 @@ pub(super) struct RecordNumber {
 #[derive(Debug, Default)]
 struct Part {
     bits: Vec<u64>,
-    /// The records that the current reading has passed.
+    /// The number of records that the current scan has passed.
     count: usize,
 }
 
@@ -46,7 +46,8 @@ impl Part {
 
 #[derive(Debug)]
 pub(super) struct Superseded {
-    /// Keys of the dirty part. Those of the last round stay for the rewrite, which saves a reading of the clean part.
+    /// The keys of the dirty part. The last round's keys are kept for the rewrite, which saves one scan of the clean
+    /// part.
     pub(super) keys: KeyMap,
     /// The dirty part begins with the batch that has this offset.
     first_dirty: Offset,
@@ -64,13 +65,13 @@ impl Superseded {
         }
     }
 
-    /// Begins another reading.
+    /// Begins another scan.
     pub(super) const fn rewind(&mut self) {
         self.clean.count = 0;
         self.dirty.count = 0;
     }
 
-    /// The number of a batch's first record. A reading calls it once for every batch.
+    /// Returns the number of a batch's first record. A scan calls this once for every batch.
     pub(super) fn number(&mut self, header: &Header) -> RecordNumber {
         let is_dirty = header.next_offset() > self.first_dirty;
         let part = if is_dirty {
@@ -124,14 +125,15 @@ impl Superseded {
     }
 }
 
-/// May visit the first keys twice.
+/// Calls `visit` with each key of a batch and its record number. If the read is retried, the first keys are visited
+/// twice.
 fn for_each_key(
     codecs: &CodecPool,
     batch: &Bytes,
     first: usize,
     mut visit: impl FnMut(&[u8], usize),
 ) {
-    // The filter keeps a batch that cannot be read, so the keys before an error are valid.
+    // The filter keeps a batch that cannot be read, so the keys visited before an error remain valid.
     let _ = codecs.run_blocking(read_demand(batch), |limits| {
         let mut number = first;
         for_each_record(batch, limits, |record: StoredRecord<'_>| {

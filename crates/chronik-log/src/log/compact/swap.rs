@@ -1,16 +1,17 @@
-//! A rewritten segment takes the place of a group, so that a crash at any moment leaves either.
+//! Replaces a group of segments with their rewritten segment, so that a crash at any moment leaves either the group or
+//! the new segment.
 //!
 //! ```text
-//! BASE.log.cleaned, .index.cleaned, .timeindex.cleaned   written, synced, names synced
-//! BASE.log.cleaned -> BASE.log.END.swap                  the decision, once the name is synced
-//! the group's files go, the indexes get their names      names synced
-//! BASE.log.END.swap -> BASE.log                          names synced
+//! BASE.log.cleaned, .index.cleaned, .timeindex.cleaned   written, synced, directory synced
+//! BASE.log.cleaned -> BASE.log.END.swap                  the commit point, once the directory is synced
+//! the group's files are removed, the indexes renamed     directory synced
+//! BASE.log.END.swap -> BASE.log                          directory synced
 //! ```
 //!
-//! `END` is where the segment after the group begins, so the one name says everything recovery
-//! has to know: all that lies between is superseded. The old files go durably before the new one
-//! has its name, else both could be there after a crash. Readers that hold a file read it to its
-//! end. Keeps I13, and I11 across a crash.
+//! `END` is the base offset of the segment after the group, so the file name alone shows recovery that all segments
+//! from `BASE` to `END` are superseded. The old files are removed durably before the new one gets its final name,
+//! because otherwise both could exist after a crash. A reader that has an old file open can read it to its end. Keeps
+//! I13, and I11 across a crash.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use crate::log::{Gate, PartitionLog, Shared, State, is_partition_dir};
 /// What a rewrite did with the records of aborted transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AbortedRecords {
-    /// They are gone from this group and all before it, so the group needs no transaction index.
+    /// The aborted records are gone from this group and all earlier ones, so the group needs no transaction index.
     Removed,
     /// The group is one segment, and keeps its transaction index.
     Kept,
@@ -38,7 +39,7 @@ fn swap_name(base: Offset, end: Offset) -> String {
     format!("{:020}.log.{:020}.swap", base.get(), end.get())
 }
 
-/// The base and end of a swap file's name.
+/// Parses the base and end offsets from a swap file's name.
 fn parse_swap(name: &str) -> Option<(Offset, Offset)> {
     let (base, rest) = name.split_once(".log.")?;
     let end = rest.strip_suffix(".swap")?;
@@ -49,8 +50,8 @@ fn parse_swap(name: &str) -> Option<(Offset, Offset)> {
 }
 
 impl PartitionLog {
-    /// Puts `cleaned`, whose files are synced, in the place of `group`. Nothing happens if the log
-    /// changed since the group was read.
+    /// Replaces `group` with `cleaned`, whose files are synced. Nothing is replaced if the log has changed since the
+    /// group was read.
     pub(super) async fn swap(
         self: &Arc<Self>,
         group: &[Facts],
@@ -61,7 +62,7 @@ impl PartitionLog {
             self.discard(cleaned);
             return Err(error.into());
         }
-        // Truncations and resets wait meanwhile.
+        // This lock blocks truncations and resets during the swap.
         let _alone = self.rewriting.lock().await;
         let (Some(first), Some(last)) = (group.first(), group.last()) else {
             return Ok(());
@@ -86,7 +87,7 @@ impl PartitionLog {
         match done {
             Ok(()) => Ok(self.swapped()?),
             Err(_) if self.is_deleted() => Err(CleanError::Changed),
-            // It is decided: what is left half done is done by the next start.
+            // The swap is past its commit point, so the node exits and the next start completes it.
             Err(error) => {
                 self.shared
                     .env
@@ -97,7 +98,8 @@ impl PartitionLog {
         }
     }
 
-    /// A decided swap must end, so it does not begin with an immutable file.
+    /// Fails if a file of the group is immutable. This is checked first, because a swap cannot be abandoned after its
+    /// commit point.
     fn check_removable(&self, group: &[Facts]) -> Result<(), FileError> {
         for old in group {
             for suffix in [".log", ".index", ".timeindex", ".txnindex"] {
@@ -131,7 +133,7 @@ impl PartitionLog {
         synced.map_err(|e| FileError::new("sync", &self.dir, e))
     }
 
-    /// From here on readers find the new segment.
+    /// Replaces the group in memory and removes its files. From here on, readers find the new segment.
     fn supersede(
         &self,
         group: &[Facts],
@@ -139,7 +141,7 @@ impl PartitionLog {
         aborted: AbortedRecords,
     ) -> Result<(), FileError> {
         let mut state = self.lock();
-        // A directory of this name may already be another topic's.
+        // If the log was deleted, a directory of this name may already belong to another topic.
         self.check_there(&state)?;
         let at = state
             .group_at(group)
@@ -176,7 +178,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// The new segment gets its own name.
+    /// Renames the swap file to the new segment's final name.
     fn give_name(&self, base: Offset) -> Result<(), FileError> {
         let mut state = self.lock();
         self.check_there(&state)?;
@@ -192,7 +194,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Segments may go again: those whose time came meanwhile do.
+    /// Ends the swap, which allows segments to be deleted again, and deletes those that became due meanwhile.
     fn swapped(&self) -> Result<(), FileError> {
         let mut state = self.lock();
         state.changes.swapping = false;
@@ -213,7 +215,8 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Where a group stands among the segments, if it is as it was read and may be replaced.
+    /// The index of a group's first segment. Returns `None` if the group has changed since it was read, or may not be
+    /// replaced now.
     pub(super) fn group_at(&self, group: &[Facts]) -> Option<usize> {
         let first = group.first()?.base;
         let at = self.segments.iter().position(|s| s.base == first)?;
@@ -227,21 +230,22 @@ impl State {
     }
 }
 
-/// Before a log is opened: finishes what was decided and removes what was not.
+/// Completes the swaps that passed their commit point, and removes the files of the others. Runs before any log is
+/// opened.
 pub(crate) async fn finish_swaps(shared: &Shared) -> Result<(), FileError> {
     let disk = &*shared.env.disk;
     let root = &shared.layout.root;
     let entries = disk
         .list(root)
         .map_err(|e| FileError::new("list", root, e))?;
-    // Others' directories are not ours to look into, such as a filesystem's own `lost+found`.
+    // Other directories, such as the filesystem's `lost+found`, are not listed.
     let partitions = entries.iter().filter(|entry| is_partition_dir(&entry.name));
     for dir in partitions {
         let (is_dir, dir) = (dir.is_dir, root.join(&dir.name));
         let files = match disk.list(&dir) {
-            // Not a link to a directory either.
+            // The entry is neither a directory nor a link to one.
             Err(_) if !is_dir => continue,
-            // It may be that of a deleted partition. The recovery of any other reports it.
+            // The directory may belong to a deleted partition. For any other partition, its recovery reports the error.
             Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => continue,
             listed => listed.map_err(|e| FileError::new("list", &dir, e))?,
         };
@@ -286,7 +290,7 @@ async fn finish(
     }
     for suffix in [".index", ".timeindex"] {
         let name = file_name(base, suffix);
-        // Without it, the index has its name already.
+        // If the `.cleaned` file is missing, the index was already renamed.
         rename_if_there(disk, dir.join(format!("{name}.cleaned")), &dir.join(name))?;
     }
     let sync = |e| FileError::new("sync", dir, e);

@@ -1,8 +1,7 @@
-//! Transactions as compaction sees them: which data is of an aborted one, and which marker has no
-//! data left.
+//! Tracks transactions for compaction: which batches were aborted, and which markers have no data left.
 //!
-//! Only offsets below the last stable offset are compacted, so the transaction indexes have every
-//! aborted transaction that a pass meets, though its marker may lie further on.
+//! Only offsets below the last stable offset are compacted, so the transaction indexes list every aborted transaction
+//! that a pass reads, even if its marker lies beyond the pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +10,7 @@ use chronik_types::{Offset, ProducerId};
 use crate::batch::Header;
 use crate::transactions::AbortedTransaction;
 
-/// A pass ends with the segment at which it has met this many aborted transactions.
+/// A pass ends with the segment in which the number of aborted transactions reaches this limit.
 pub(super) const ABORTED_MAX: u64 = 1 << 20;
 
 /// The first offset and the marker offset of aborted transactions, in order, by producer.
@@ -45,12 +44,12 @@ impl Aborted {
 pub(super) struct Observed(BTreeSet<ProducerId>);
 
 impl Observed {
-    /// A transactional batch of data.
+    /// Records a transactional data batch.
     pub(super) fn data(&mut self, header: &Header) {
         self.0.extend(header.producer.map(|producer| producer.id));
     }
 
-    /// A marker: true if its transaction had no data left.
+    /// Records a marker. Returns true if its transaction had no data left.
     pub(super) fn marker(&mut self, header: &Header) -> bool {
         header
             .producer

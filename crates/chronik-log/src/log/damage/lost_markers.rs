@@ -1,7 +1,8 @@
 //! Finds the transactions whose markers were in a corrupt range, and their outcomes.
 //!
-//! Without its marker, a transaction would take the outcome of its producer's next one. Keeps I8: the transaction
-//! indexes say what was aborted, and a transaction of which they cannot say it is aborted.
+//! Without its marker, a transaction would take the outcome of its producer's next transaction. Keeps I8: the
+//! transaction indexes show which transactions were aborted, and a transaction whose outcome they cannot show is
+//! aborted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,22 +18,23 @@ use crate::error::LogError;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Outcome {
     Committed,
-    /// By the marker at this offset.
+    /// The transaction was aborted by the marker at this offset.
     Aborted(Offset),
     Open,
     Unknown,
 }
 
-/// An open transaction, as far as the log was read.
+/// A transaction that is open at the position up to which the log was read.
 #[derive(Clone, Copy, Debug)]
 struct Open {
     producer: ProducerId,
     epoch: ProducerEpoch,
     first: Offset,
     last: Offset,
-    /// Whether its marker may be lost, judging by its producer's next batch alone.
+    /// Whether the transaction's marker may be lost, based only on its producer's next batch.
     may_have_ended: bool,
-    /// Whether that batch is a marker other than a commit. After a compaction, no index shows that.
+    /// Whether the producer's next batch is a marker other than a commit. After a compaction, no index shows such an
+    /// abort.
     precedes_abort: bool,
 }
 
@@ -42,7 +44,7 @@ pub(super) struct LostMarkers {
     open: BTreeMap<ProducerId, Open>,
     /// The corrupt ranges that may have held markers.
     ranges: Vec<Range<Offset>>,
-    /// The transactions that were open at such a range, each with the offset of its producer's next batch.
+    /// The transactions that were open at a corrupt range, each with the offset of its producer's next batch.
     interrupted: Vec<(Open, Option<Offset>)>,
 }
 
@@ -52,7 +54,7 @@ pub(super) struct LostMarker {
     pub(super) marker: TransactionMarker,
     /// If the transaction may have been committed: the offsets of its batches before the range.
     pub(super) doubtful: Option<Range<Offset>>,
-    /// Where it was, which only the index of aborted transactions says.
+    /// The original offset of an abort marker, which is known only from the index of aborted transactions.
     pub(super) abort_offset: Option<Offset>,
 }
 
@@ -72,7 +74,8 @@ impl LostMarkers {
                 .last()
                 .is_some_and(|range| open.last < range.start)
         }) {
-            // Another transaction between the two would have taken two offsets: a marker and a record.
+            // If only one offset is corrupt, the marker belongs to this transaction, because another transaction in
+            // between would have taken two offsets: a marker and a record.
             let hidden = self
                 .ranges
                 .iter()
@@ -108,7 +111,8 @@ impl LostMarkers {
         }
     }
 
-    /// The markers by the start of their range. Only doubtful ones can exceed its offsets.
+    /// Returns the markers to write, keyed by the start of their range. Only markers with an unknown outcome can make a
+    /// range have more markers than offsets.
     pub(super) fn finish(
         self,
         outcome: impl Fn(ProducerId, Offset) -> Result<Outcome, LogError>,
@@ -123,7 +127,8 @@ impl LostMarkers {
             let following = next.map(|next| outcome(open.producer, next)).transpose()?;
             match (outcome(open.producer, open.last)?, following) {
                 (Outcome::Open, _) => {}
-                // It is one with what follows, or may as well be.
+                // The transaction is the same as the following committed one, or can be treated as such, so it needs no
+                // marker.
                 (Outcome::Committed, Some(Outcome::Committed)) if !open.precedes_abort => {}
                 (Outcome::Unknown, _) if !open.may_have_ended => {}
                 (own, _) => ended.push((open, next, own)),
@@ -168,7 +173,7 @@ impl LostMarkers {
     }
 }
 
-/// Whether a range has an offset for each of so many markers.
+/// Whether a range has enough offsets for this number of markers.
 pub(super) fn fits(markers: usize, range: &Range<Offset>) -> bool {
     i64::try_from(markers).is_ok_and(|markers| markers <= range.end.get() - range.start.get())
 }

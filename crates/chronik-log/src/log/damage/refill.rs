@@ -1,6 +1,7 @@
 //! Appends another replica's batches to a closed segment that lacks its end, or whose successor is missing.
 //!
-//! Nothing is copied, so the cost is that of the missing bytes. What a crash leaves undone is a corrupt range again.
+//! The segment is not rewritten, so only the missing bytes are written. If a crash interrupts the refill, the rest is
+//! found as a corrupt range again.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::log::state::State;
 use crate::log::{Damage, LogRead, PartitionLog};
 
 impl PartitionLog {
-    /// Returns the file to sync; `None` if the range is not of this kind.
+    /// Appends the batches, and returns the file to sync. Returns `None` if the range is not at the end of a closed
+    /// segment, or cannot be refilled.
     pub(super) fn refill(
         self: &Arc<Self>,
         state: &mut State,
@@ -58,7 +60,8 @@ impl PartitionLog {
         Ok(Some(segment.file_to_write(shared)?))
     }
 
-    /// A complete repair may end in a gap of the other replica, which is no damage here either.
+    /// Records a gap at the end of a complete repair as valid. The other replica has the same gap, so it is not
+    /// corruption.
     pub(super) async fn accept_gap(
         &self,
         damage: &Damage,

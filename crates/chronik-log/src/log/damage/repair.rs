@@ -1,4 +1,4 @@
-//! Puts another replica's batches in the place of a corrupt range.
+//! Replaces a corrupt range with another replica's batches.
 //!
 //! Batches that fit overwrite the corrupt bytes, so a crash meanwhile harms nothing that was intact.
 //! If they do not fit, as between replicas that were compacted differently, the segment is rewritten
@@ -19,12 +19,13 @@ use crate::log::verifier::Damage;
 use crate::log::{LogRead, PartitionLog, State};
 
 impl PartitionLog {
-    /// Repairs `damage` up to `intact.next_offset`, with all that another replica of the same history
-    /// holds from the start of the range up to there. What is left of the range stays a finding.
-    /// [`LogError::Busy`] means that the log has changed or needs a checkpoint: locate it again later.
+    /// Repairs `damage` up to `intact.next_offset`. `intact` must hold everything that another replica with the same
+    /// history has from the start of the range up to that offset. The rest of the range remains a finding.
+    /// [`LogError::Busy`] means that the log has changed or needs a checkpoint, and the caller must locate the damage
+    /// again later.
     pub async fn repair(self: &Arc<Self>, damage: Damage, intact: LogRead) -> Result<(), LogError> {
         let log = Arc::clone(self);
-        // A swap that has begun must end even if the caller goes away.
+        // The repair runs detached, because a swap that has begun must finish even if the caller is cancelled.
         detached(async move {
             let is_complete = intact.next_offset == damage.offsets.end;
             let undo = log.begin_transaction_repair(&damage, &intact);
@@ -46,8 +47,9 @@ impl PartitionLog {
     ) -> Result<(), LogError> {
         let (log, range, batches) = (Arc::clone(&self), damage.clone(), intact.clone());
         blocking(move || log.check_repair(&range, &batches)).await?;
-        // The batches may hold values that were compacted away here. Unless compaction reads the later
-        // records again, it removes their tombstones and keeps the values.
+        // The batches may hold values that compaction has already removed from this log. The log is marked dirty so
+        // that compaction reads the later records again; otherwise it would remove their tombstones and keep the
+        // values.
         self.mark_dirty_from(damage.offsets.start).await?;
         self.lock().cleaning.removal.on_compacted_batches();
         let (log, range, batches) = (Arc::clone(&self), damage.clone(), intact.clone());
@@ -144,7 +146,7 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Whether a range is unchanged, and no compaction has passed it since it was marked dirty.
+    /// Fails if the range has changed, or if a compaction has passed it since it was marked dirty.
     pub(in crate::log) fn check_writable(&self, damage: &Damage) -> Result<(), LogError> {
         self.check_unchanged(damage)?;
         match self.is_compacted_beyond(damage.offsets.start) {
@@ -153,7 +155,7 @@ impl State {
         }
     }
 
-    /// Whether the bytes of a range are still where they were found.
+    /// Fails unless the bytes of the range are still where they were found.
     fn check_unchanged(&self, damage: &Damage) -> Result<(), LogError> {
         self.check_change()?;
         match self.generations() == damage.generations {

@@ -1,9 +1,9 @@
 //! Drops a corrupt range that no replica can supply, on an operator's request (decision 0060).
 //!
-//! It is repaired with empty batches, which clients know from compaction, and with the markers that it held. So every other
-//! record keeps its offset, and the other replicas repair themselves from this one.
-//! Absent: after a crash right behind the repair, an index may still list an aborted transaction that lay wholly in the
-//! range. A `read_committed` fetch across it then skips that producer's later records.
+//! The range is filled with empty batches, which clients know from compaction, and with the markers that it held. So
+//! every other record keeps its offset, and the other replicas repair themselves from this one. Absent: after a crash
+//! right after the repair, an index may still list an aborted transaction that lay wholly in the range. A
+//! `read_committed` fetch across the range then skips that producer's later records.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -23,38 +23,39 @@ use crate::log::{LogRead, PartitionLog};
 use crate::producers::ActiveProducer;
 use crate::transactions::ControlRecord;
 
-/// No marker is larger.
+/// The largest size of a marker batch.
 const MARKER_BYTES_MAX: usize = 96;
-/// Of all ranges of a log, for showing their keys.
+/// The most bytes that are sampled from all corrupt ranges of a log, to show their keys.
 const SAMPLE_BYTES_MAX: u64 = 2 << 20;
 
 /// A corrupt range, and what dropping it would do.
 #[derive(Clone, Debug)]
 pub struct CorruptRange {
-    /// In a compacted log, not each of them had a record.
+    /// The offsets of the range. In a compacted log, some of them had no record.
     pub offsets: Range<Offset>,
-    /// The corrupt bytes that are still there.
+    /// The number of corrupt bytes that are still in the file.
     pub bytes: u64,
-    /// The first of them.
+    /// A prefix of the corrupt bytes.
     pub sample: Bytes,
-    /// The greatest timestamps of the batches before and after it.
+    /// The greatest timestamps of the batches before and after the range.
     pub between: [Option<i64>; 2],
     markers: Vec<LostMarker>,
 }
 
 impl CorruptRange {
-    /// Where the transactions lie that would be aborted because their outcome is lost.
+    /// The offset ranges of the transactions that would be aborted because their outcome is lost.
     pub fn doubtful_transactions(&self) -> impl Iterator<Item = Range<Offset>> {
         self.markers.iter().filter_map(|lost| lost.doubtful.clone())
     }
 
-    /// The markers that the range has held, as far as the log knows their outcomes. The others are aborts.
+    /// The markers that the range held. A marker whose outcome the log does not know is an abort.
     pub fn markers(&self) -> impl Iterator<Item = TransactionMarker> {
         self.markers.iter().map(|lost| lost.marker)
     }
 
-    /// Leaves the offsets from `end` on to a repair. The markers stay, and so do enough offsets for them: one that the repair
-    /// brings back ends its transaction a second time, with the same outcome.
+    /// Shortens the range, leaving the offsets from `end` on to a normal repair. The range keeps its markers and enough
+    /// offsets for them. If the repair restores such a marker too, its transaction is ended a second time, with the
+    /// same outcome.
     pub fn shorten(&mut self, end: Offset) {
         if self.offsets.start < end {
             self.markers
@@ -88,7 +89,8 @@ fn unreadable(error: ReadError) -> LogError {
 }
 
 impl PartitionLog {
-    /// Reads the whole log, and records what is corrupt as findings. [`LogError::Busy`] means that it was rewritten meanwhile.
+    /// Reads the whole log, and records the corrupt ranges as findings. [`LogError::Busy`] means that the log was
+    /// rewritten meanwhile.
     pub fn survey_damage(self: &Arc<Self>) -> Result<Vec<CorruptRange>, LogError> {
         let (mut ranges, mut markers) = (Vec::<CorruptRange>::new(), LostMarkers::default());
         let (mut next, mut time, mut sample_bytes) = (Offset::ZERO, None, SAMPLE_BYTES_MAX);
@@ -192,14 +194,14 @@ impl PartitionLog {
         )
     }
 
-    /// Drops a range of [`Self::survey_damage`], and returns the copy of its bytes if it had any. [`LogError::Busy`] means
-    /// that the log needs a checkpoint first.
+    /// Drops a range that [`Self::survey_damage`] returned. Returns the path of a saved copy of its bytes, if it had
+    /// any. [`LogError::Busy`] means that the log needs a checkpoint first.
     pub async fn drop_range(
         self: &Arc<Self>,
         range: CorruptRange,
     ) -> Result<Option<PathBuf>, LogError> {
         let log = Arc::clone(self);
-        // What is written must be synced even if the caller goes away.
+        // This runs detached, because the writes must be synced even if the caller is cancelled.
         detached(async move {
             let (replacement, own) = (log.replacement(&range)?, Arc::clone(&log));
             let (damage, copy) = blocking(move || own.copy_range(&range.offsets)).await?;
@@ -260,7 +262,8 @@ impl PartitionLog {
         })
     }
 
-    /// The copy is in the partition's directory, so that it is deleted with its topic.
+    /// Saves the corrupt bytes to a file. The file is in the partition's directory, so that it is deleted with its
+    /// topic.
     fn copy_range(&self, offsets: &Range<Offset>) -> Result<(Damage, Option<KeptCopy>), LogError> {
         let damage = self
             .locate_damage(offsets.start)
@@ -321,7 +324,7 @@ impl Verifier {
         Ok(ControlRecord::of_batch(batch).is_some_and(|control| control.result.is_commit()))
     }
 
-    /// Passes on a part of the segment piece by piece, with zeros for what cannot be read.
+    /// Passes a part of the segment to `take` piece by piece, with zeros for unreadable bytes.
     fn copy(
         &mut self,
         mut bytes: Range<u64>,

@@ -1,4 +1,4 @@
-//! Verifies the batches of a file region in small pieces, so that the region still needs no memory of its size.
+//! Verifies the batches of a file region in small pieces, so that no buffer of the region's size is needed.
 
 use std::io;
 use std::ops::Range;
@@ -7,11 +7,11 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::batch::{ATTRIBUTES_AT, HEADER_BYTES, Header};
 
-/// Read at a time: it stays in the processor's cache.
+/// The bytes read at a time, few enough to stay in the processor's cache.
 const WINDOW_BYTES: usize = 64 << 10;
 
-/// The headers of the batches from the start of `range` on, whose CRCs all fit. The last one reaches `upto`, or ends the range.
-/// `read` fills a buffer from a position.
+/// Verifies the CRCs of the batches from the start of `range` on, and returns their headers. It stops after the batch
+/// that reaches `upto` or the end of the range. `read` fills a buffer from a file position.
 pub(super) fn verify(
     range: Range<u64>,
     upto: u64,

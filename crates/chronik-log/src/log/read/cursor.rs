@@ -1,4 +1,4 @@
-//! A consumer's own position in a log's files, from which a waiting fetch knows its backlog without a read.
+//! A consumer's own position in a log's files, which lets a waiting fetch compute its backlog without a read.
 
 use chronik_types::Offset;
 
@@ -33,7 +33,7 @@ impl PartitionLog {
         Some(active.size.saturating_sub(cursor.mark?.position))
     }
 
-    /// Lets the next read from `from` start at the cursor, however many other readers the log has.
+    /// Makes the next read from `from` start at the cursor's position, even if other readers have displaced its mark.
     pub fn resume(&self, from: Offset, cursor: &ReadCursor) {
         let mut state = self.lock();
         if let Some(mark) = state
@@ -44,7 +44,8 @@ impl PartitionLog {
         }
     }
 
-    /// Finds the batch with `from`. Errors are left to the read. May wait for the disk.
+    /// Finds the batch that holds `from`. On an error it returns `None`, and the following read reports the error. May
+    /// wait for the disk.
     #[must_use]
     pub fn locate(&self, from: Offset) -> Option<ReadCursor> {
         let _waiting = self.shared.env.waiting_for(chronik_io::WaitCause::DiskRead);
@@ -69,7 +70,7 @@ impl PartitionLog {
         })
     }
 
-    /// Asks the kernel for the bytes behind a read that has ended at `from`. May wait for the disk.
+    /// Starts kernel read-ahead of the bytes after a read that has ended at `from`. May wait for the disk.
     pub fn read_ahead(&self, from: Offset, bytes: usize) {
         if let Ok(Some(place)) = self.find(from, Offset::new(i64::MAX))
             && let Start::At(position) = place.start

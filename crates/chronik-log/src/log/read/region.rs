@@ -1,10 +1,10 @@
-//! Lending a range of a segment instead of reading it, so that it can go from the page cache to a
-//! socket without a copy (decision 0009).
+//! Zero-copy reads: returns a range of a segment as a [`FileRegion`], so that it can go from the page cache to a socket
+//! without a copy (decision 0009).
 //!
-//! A loan has the batches that a read would return: their headers are looked at one by one. Whatever
-//! is unusual is left to the read, which has the errors. Two things take bytes from a file: the
-//! remover, which waits for `FileRegions`, and a truncation. One that reaches what was lent makes the
-//! segment's loans void, because records that are not committed may take their place (I2).
+//! A region has the batches that a normal read would return; their headers are checked one by one. Any unusual case
+//! falls back to the normal read, which reports the errors. Two things remove bytes from a file: the remover, which
+//! waits for `FileRegions`, and a truncation. A truncation that reaches into a region invalidates all regions of the
+//! segment, because uncommitted records may replace the truncated ones (I2).
 //!
 //! Batches that may have come from the device are verified first, and again if they are evicted before they are sent.
 
@@ -21,24 +21,25 @@ use crate::batch::{HEADER_BYTES, Header};
 use crate::log::{PartitionLog, State};
 use crate::shared::regions::Ticket;
 
-/// Less is copied: the system calls of a loan cost as much as that.
+/// The smallest region. For fewer bytes, copying costs no more than the system calls of a zero-copy read.
 pub(super) const REGION_BYTES_MIN: usize = 64 << 10;
-/// No loan ends behind a recovery point by less. A recovery spares the sockets of the process before it
-/// at the price of a write to the device, and shall not pay that for thousands of barely dirty logs.
+/// A region never ends less than this far after a recovery point. Recovery protects the pages that sockets of the
+/// previous process may still refer to, at the cost of a write to the device. The minimum spares it that cost for
+/// thousands of logs with only a short tail.
 pub(in crate::log) const LENT_TAIL_BYTES_MIN: u64 = 256 << 10;
-/// Behind a batch of fewer bytes more than one header is read at once.
+/// After a batch smaller than this, several headers are read at once.
 const SMALL_BATCH_BYTES: usize = 4 << 10;
-/// How much is read then: it stays in the processor's cache.
+/// The bytes read at once after a small batch, few enough to stay in the processor's cache.
 const WINDOW_BYTES: usize = 32 << 10;
 
-/// Whole batches that lie in a file, or what is left of them to be sent.
+/// Whole batches in a file, or the part of them that is still to be sent.
 #[derive(Clone, Debug)]
 pub struct FileRegion {
     file: Arc<dyn File>,
     position: u64,
     len: usize,
     next_offset: Offset,
-    /// [`Self::read`] has verified the batches below this position, where one begins.
+    /// [`Self::read`] has verified the batches below this position, which is a batch boundary.
     verified_end: u64,
     has_left_page_cache: bool,
     is_invalidated: Arc<AtomicBool>,
@@ -46,7 +47,8 @@ pub struct FileRegion {
 }
 
 impl FileRegion {
-    /// The file and the position of the first byte in it, while it [is good](Self::is_valid).
+    /// The file and the position of the region's first byte. They may be used only while the region [is
+    /// valid](Self::is_valid).
     #[must_use]
     pub fn place(&self) -> (&dyn File, u64) {
         (&*self.file, self.position)
@@ -70,19 +72,20 @@ impl FileRegion {
         self.len == 0
     }
 
-    /// The first `bytes`, at most [`Self::len`], are done with.
+    /// Removes the first `bytes`, at most [`Self::len`], from the region.
     pub fn advance(&mut self, bytes: usize) {
         self.position += bytes as u64;
         self.len -= bytes;
     }
 
-    /// False once lent bytes of its segment were truncated: other records may lie there.
+    /// Returns false once a truncation has reached any region of this segment, because the file may now hold other
+    /// records there.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         !self.is_invalidated.load(Ordering::SeqCst)
     }
 
-    /// Whether pages were read back from the device. All that is left must go through [`Self::read`] then.
+    /// Whether pages were read back from the device. If so, the rest of the region must be sent through [`Self::read`].
     #[must_use]
     pub fn has_left_page_cache(&self) -> bool {
         self.has_left_page_cache
@@ -115,10 +118,10 @@ impl FileRegion {
 }
 
 impl PartitionLog {
-    /// Lends whole batches from the one that holds `from` on: at most `bytes_max` bytes and only
-    /// batches that end below `upto` (exclusive). `None` means that they are to be [read](Self::read_for_consumer):
-    /// they are below 64 KiB, not in memory, just behind a checkpoint, too many loans are out, or
-    /// anything is wrong. Does not wait for their pages.
+    /// Returns a region of whole batches from the one that holds `from` on: at most `bytes_max` bytes and only batches
+    /// that end below `upto` (exclusive). After `None`, the caller must [read](Self::read_for_consumer) them instead.
+    /// That happens if they are smaller than 64 KiB, are not in memory or end just after a checkpoint, if too many
+    /// regions exist, or on any error. Does not wait for their pages.
     #[must_use]
     pub fn read_zero_copy(
         &self,
@@ -136,8 +139,8 @@ impl PartitionLog {
             })
             .ok()?;
         }
-        // Each may be the last to hold a descriptor. Counted before the look below, so that the
-        // remover cannot come between.
+        // The number of regions is limited, because each may keep a file descriptor open. The region is counted before
+        // the check below, so that the remover cannot free the file in between.
         let max = self.shared.options.open_files_max / 8;
         let ticket = self
             .shared
@@ -174,7 +177,7 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Whether a position lies just behind any point at which a recovery may cut its segment.
+    /// Whether a position lies shortly after any point at which a recovery may truncate its segment.
     fn is_in_short_tail(&self, base: Offset, position: u64) -> bool {
         let points = [
             self.checkpoints.journaled_point,
@@ -183,7 +186,7 @@ impl State {
         ];
         points.iter().any(|point| {
             let behind = position.saturating_sub(point.position);
-            // A cut at 0 goes through no page.
+            // A truncation at position 0 splits no page, so it needs no protection.
             point.segment == Some(base)
                 && point.position > 0
                 && (1..LENT_TAIL_BYTES_MIN).contains(&behind)
@@ -192,7 +195,7 @@ impl State {
 }
 
 impl ReadPosition {
-    /// Position and length of what can be lent, and the offset behind it.
+    /// Returns the position and length of the region that can be served, and the offset after it.
     fn measure(
         &self,
         from: Offset,
@@ -229,8 +232,8 @@ impl ReadPosition {
         (len >= REGION_BYTES_MIN).then_some((position, len, next))
     }
 
-    /// The headers of whole batches from `position` on, up to one that is damaged or not in memory.
-    /// The bytes below `resident_end` were in memory just now.
+    /// The headers of whole batches from `position` on, up to the first that is corrupt or not in memory. The caller
+    /// has just checked that the bytes below `resident_end` are in memory.
     fn resident_headers(
         &self,
         mut position: u64,

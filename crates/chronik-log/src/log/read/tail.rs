@@ -1,7 +1,7 @@
 //! Serves consumers and followers at the end of a log from the node's tail cache, without a system call.
 //!
-//! A log caches its batches only while it is being read. They have never left memory, so they need no verification.
-//! Anything unusual is left to the read from the file, which has the errors.
+//! A log caches its batches only while it is being read. Cached batches have never left memory, so they need no
+//! verification. Any unusual case falls back to the read from the file, which reports the errors.
 
 use std::collections::VecDeque;
 
@@ -13,16 +13,16 @@ use crate::batch::Header;
 use crate::log::PartitionLog;
 use crate::shared::tail_cache::{Slot, TailCache};
 
-/// The most batches of one log. After so many without a read, it caches none.
+/// The most batches that one log caches. After this many appends without a read, the log stops caching.
 const BATCHES_MAX: usize = 16;
-/// Copying a larger batch twice costs more than the system calls.
+/// The largest batch that is cached. Copying a larger batch twice costs more than the system calls.
 const BATCH_BYTES_MAX: usize = 32 << 10;
 
 /// The cached batches of a segment: consecutive, and up to its end.
 #[derive(Debug, Default)]
 pub(in crate::log) struct Tail {
     batches: VecDeque<CachedBatch>,
-    /// How many more are cached without another read.
+    /// How many more batches will be cached without another read.
     credit: usize,
 }
 

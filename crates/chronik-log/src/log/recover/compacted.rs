@@ -1,9 +1,9 @@
 //! Recovers a log whose segments were compacted beyond the recovery point that the journal has.
 //!
-//! Compaction stays below the last durable recovery point, so a torn tail cannot cause this: the
-//! journal has lost frames that were synced. The point's byte position means nothing in a rewritten
-//! segment, and a cut at its offset would remove the records that superseded earlier ones. Rewritten
-//! segments were synced and committed, so the point moves to their end. Keeps I11 and I13.
+//! Compaction stays below the last durable recovery point, so a torn tail cannot cause this; it means that the journal
+//! has lost synced frames. The recovery point's byte position is meaningless in a rewritten segment, and a truncation
+//! at its offset would remove the records that superseded earlier ones. Rewritten segments were synced and committed,
+//! so the recovery point moves to their end. Keeps I11 and I13.
 
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::{Offset, Timestamp};
@@ -24,7 +24,7 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Result<Option<Found>, FileError> {
         let point = found.state.recovery_point;
-        // A truncation that is still to be redone cuts by offset.
+        // A truncation that is still to be redone works by offset, so it does not need the recovery point's position.
         if found.empty || found.cut < point.offset {
             return Ok(None);
         }
@@ -62,8 +62,8 @@ impl PartitionLog {
         Ok(Some(found))
     }
 
-    /// The segment that has replaced the one of `point`, and the compacted ones after it. Empty
-    /// unless both the directory and the batches show it, because either alone may be corrupt.
+    /// The segment that has replaced the one of `point`, and the compacted segments after it. The result is empty
+    /// unless both the directory and the batches show a rewrite, because either alone may be corrupt.
     fn rewritten_segments(
         &self,
         point: RecoveryPoint,
@@ -91,7 +91,7 @@ impl PartitionLog {
             true => self.read_cleaned()?.unwrap_or(Offset::ZERO),
             false => Offset::ZERO,
         };
-        // A compaction that was interrupted has not written its offset.
+        // An interrupted compaction has not written the cleaner offset, so the file names are checked too.
         let mut names = offsets_of(".log").chain(offsets_of(".snapshot"));
         let may_be_merged = first < last && names.any(|offset| offset > last);
         if cleaned <= last && !may_be_merged {

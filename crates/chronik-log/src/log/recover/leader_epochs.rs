@@ -1,9 +1,8 @@
 //! Loads a log's leader epochs at recovery.
 //!
-//! Keeps I2: a follower finds where it diverges by these epochs, so the checkpoint file is used only
-//! if it agrees with the log's first and last batch, and with the batches on both sides of each
-//! epoch's start. Otherwise all batch headers are read, and the file is kept only if the fault is in
-//! one of them.
+//! Keeps I2: a follower finds where it diverges by these epochs. So the checkpoint file is used only if it agrees with
+//! the log's first and last batch, and with the batches on both sides of each epoch's start. Otherwise all batch
+//! headers are read, and the file is kept only if the mismatch is due to a single corrupt header.
 
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::Offset;
@@ -34,7 +33,8 @@ impl PartitionLog {
         let path = self.dir.join(epochs::FILE_NAME);
         tracing::warn!(event = "epochs_unreadable", path = %path.display(), "the leader epoch checkpoint is missing, corrupt or stale; rebuilding it from the log");
         state.epochs.clear();
-        // No CRC covers a batch's epoch and base offset, so it counts only if the next batch follows it.
+        // No CRC covers a batch's epoch and base offset, so they are trusted only if the next batch is consistent with
+        // them.
         let mut pending: Option<Header> = None;
         for segment in state.segments.iter_mut().filter(|segment| segment.size > 0) {
             segment.scan(&self.shared)?.headers(0, |header, _| {
@@ -57,8 +57,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Whether a single batch disagrees with `stored`, and is out of order with a neighbour. Epochs
-    /// rebuilt without that batch could make its repair accept a batch of another history.
+    /// Whether a single batch disagrees with `stored`, and is out of order with a neighbour. The epochs are not rebuilt
+    /// in that case, because without that batch they could let its repair accept a batch from a divergent log.
     fn has_one_corrupt_header(
         &self,
         state: &mut State,
@@ -137,7 +137,7 @@ impl PartitionLog {
                 break;
             }
         }
-        // A corrupt header must not discredit the checkpoint, by which it can be repaired.
+        // A corrupt first header must not invalidate the checkpoint, which is needed to repair it.
         let first = match leading[..] {
             [first, second] if !precedes(&first, &second) => Some(second),
             _ => leading.first().copied(),

@@ -18,34 +18,34 @@ use crate::log::{PartitionLog, State};
 use crate::producers::{self, Producers, Snapshot};
 use crate::read_ahead::ReadAhead;
 
-/// A larger snapshot is requested from the disk as a whole before it is read.
+/// A snapshot above this size is read ahead as a whole before it is read.
 const READ_AHEAD_ABOVE_BYTES: u64 = 1 << 20;
 
 /// How often a truncation reads again because the log has changed meanwhile. Its appends are stopped,
 /// so only an earlier deletion or a rebuild of its transaction indexes can change it.
 const ATTEMPTS: usize = 3;
-/// A file's time of modification is rounded down to this.
+/// The granularity to which a file's modification time may be rounded down.
 const FILE_TIME_STEP_MS: i64 = 1000;
 
 /// The producer state and the transaction indexes of a log as of one offset.
 #[derive(Debug)]
 pub(in crate::log) struct RebuiltProducers {
-    /// It is valid while [`State::versions`] returns these.
+    /// The result is valid only while [`State::versions`] returns these values.
     versions: Versions,
     snapshots: BTreeSet<Offset>,
     /// The offset and size of the snapshot that was used.
     snapshot: Option<(Offset, u64)>,
     indexes: MatchedIndexes,
-    /// The batches after that snapshot.
+    /// The replay of the batches after the snapshot.
     tail: Replay,
     tail_bytes: u64,
-    /// All batches, if the transactions of the snapshot cannot be trusted.
+    /// The replay of all batches, if the transactions of the snapshot cannot be trusted.
     whole: Option<Replay>,
 }
 
 pub(in crate::log) type Versions = ((u64, u64), u64);
 
-/// How a rebuild gets at the log's state.
+/// How a rebuild accesses the log's state.
 enum Access<'a> {
     /// The caller holds the lock.
     Held(&'a mut State),
@@ -64,14 +64,14 @@ impl Access<'_> {
 
 /// A part of one segment that is to be replayed.
 struct Span {
-    /// Those of the segment.
+    /// The offsets of the segment.
     offsets: Range<Offset>,
     bytes: Range<u64>,
 }
 
 impl PartitionLog {
-    /// Reads the state that a truncation to the batch boundary `end` will need. May wait for the disk.
-    /// `None` leaves the reading, and the handling of its errors, to [`Self::rebuild_producers`].
+    /// Reads the state that a truncation to the batch boundary `end` will need. May wait for the disk. If it returns
+    /// `None`, [`Self::rebuild_producers`] reads the state itself and handles the errors.
     pub(in crate::log) fn prepare_producers(&self, end: Offset) -> Option<Box<RebuiltProducers>> {
         (0..ATTEMPTS).find_map(|_| {
             let rebuilt = self.read_producers(&mut Access::Unlocked(self), end).ok()?;
@@ -80,20 +80,20 @@ impl PartitionLog {
         })
     }
 
-    /// Installs the state as of the log end: the prepared one if it is still valid.
+    /// Installs the producer state as of the log end offset, using the prepared state if it is still valid.
     pub(in crate::log) fn rebuild_producers(&self, state: &mut State) -> Result<(), FileError> {
         let (prepared, end) = (state.prepared_producers.take(), state.log_end);
         let rebuilt = match prepared.filter(|prepared| prepared.versions == state.versions()) {
             Some(prepared) => *prepared,
             None => self.read_producers(&mut Access::Held(state), end)?,
         };
-        // A checkpoint that went past it has synced it or a newer one. One right at the recovery point
-        // may be of a roll after that.
+        // A snapshot below the recovery point counts as synced, because the checkpoint that passed it has synced it or
+        // a newer one. A snapshot exactly at the recovery point may come from a roll after that checkpoint.
         let mut passed = rebuilt
             .snapshots
             .range(..state.checkpoints.recovery_point.offset);
         state.snapshot_files.newest = rebuilt.snapshot.map(|(taken_at, _)| taken_at);
-        // One above the snapshot that was used is corrupt.
+        // Any snapshot newer than the one that was used is corrupt.
         state.snapshot_files.synced = passed.next_back().copied().min(state.snapshot_files.newest);
         let size = rebuilt.snapshot.map_or(0, |(_, size)| size);
         state.snapshots.note_replaced(size);
@@ -138,7 +138,8 @@ impl PartitionLog {
         // Compaction and retention remove indexes together with the aborted records.
         let floor = cleaned.max(start);
         let indexes = self.match_transaction_indexes(files, taken_at, snapshot.indexes, floor)?;
-        // Segments below the log's start may still wait for a snapshot that has their producers.
+        // Segments below the log start offset may still exist, because their deletion waits for a snapshot that has
+        // their producers.
         let first_base = access.with(|state| state.segments.front().map(|first| first.base));
         let oldest = first_base.map_or(start, |base| base.min(start));
         let from = used.map_or(oldest, |(taken_at, _)| taken_at);
@@ -160,7 +161,7 @@ impl PartitionLog {
         })
     }
 
-    /// Applies the batches with these offsets. Also returns their bytes.
+    /// Replays the batches with these offsets. Also returns their size in bytes.
     fn replay(
         &self,
         access: &mut Access<'_>,
@@ -181,7 +182,7 @@ impl PartitionLog {
                     .min(now);
                 Some(segment.scan(&self.shared))
             });
-            // A segment that was deleted meanwhile has changed the versions.
+            // If the segment was deleted meanwhile, the versions have changed and the result is discarded.
             let Some(mut scan) = opened.transpose()? else {
                 break;
             };
@@ -218,7 +219,7 @@ impl PartitionLog {
         Ok((first..=last).map(span).collect())
     }
 
-    /// The newest snapshot up to `end` that the log's batches continue, with its offset and size.
+    /// The newest usable snapshot at or below `end`, with its offset and size.
     fn newest_snapshot(
         &self,
         access: &mut Access<'_>,
@@ -228,19 +229,21 @@ impl PartitionLog {
     ) -> Result<Option<(Offset, u64, Snapshot)>, FileError> {
         let first_base =
             access.with(|state| state.segments.front().map_or(end, |first| first.base));
-        // One from before the first segment lacks batches that cannot be replayed.
+        // A snapshot from before the first segment is unusable, because the batches after it are gone and cannot be
+        // replayed.
         let usable = snapshots.range(..=end).rev().copied();
         for taken_at in usable.take_while(|taken_at| *taken_at >= first_base) {
             let last =
                 access.with(|state| self.batch_at(state, Offset::new(taken_at.get() - 1)))?;
             let last = last.filter(|last| last.next_offset() == taken_at && !last.is_control());
-            // An older snapshot under this name knows an earlier batch as its producer's last.
+            // Detects a stale snapshot with the same file name: it has an earlier last offset for the producer of the
+            // last batch.
             let is_current = |read: &Snapshot| {
                 let id = last.and_then(|last| last.producer).map(|batch| batch.id);
                 let known = id.and_then(|id| read.producers.last_offset(id));
                 known.is_none_or(|known| known.next() == taken_at)
             };
-            // A checkpoint may have removed it since the directory was listed.
+            // A checkpoint may have removed the snapshot since the directory was listed.
             let Some((bytes, written_at)) = self.read_snapshot(taken_at)? else {
                 continue;
             };
@@ -253,7 +256,8 @@ impl PartitionLog {
             if !read.has_times {
                 read.producers.all_seen(written_at);
             }
-            // Compaction may have removed the markers of its open transactions.
+            // A snapshot below the cleaner offset must have no open transactions, because compaction may have removed
+            // their markers.
             if taken_at >= cleaned || read.producers.first_open_transaction().is_none() {
                 return Ok(Some((taken_at, bytes.len() as u64, read)));
             }
@@ -278,7 +282,7 @@ impl PartitionLog {
         }))
     }
 
-    /// The bytes of a snapshot, and a time that is not before it was written.
+    /// Returns the bytes of a snapshot, and an upper bound on the time at which it was written.
     fn read_snapshot(&self, taken_at: Offset) -> Result<Option<(Bytes, i64)>, FileError> {
         let path = self.dir.join(producers::file_name(taken_at));
         let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
@@ -296,7 +300,7 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Change when batches or entries of transaction indexes are removed or replaced.
+    /// Counters that change when batches or entries of transaction indexes are removed or replaced.
     pub(in crate::log) fn versions(&self) -> Versions {
         (self.generations(), self.transactions.version())
     }

@@ -1,7 +1,7 @@
-//! Takes a log from its own files, where the journal cannot vouch for it.
+//! Recovers a log from its own files when the journal cannot confirm its contents.
 //!
-//! It is recovered as a `quorum-memory` log: its unsynced tail is kept up to the first bad batch. The node then
-//! reports that the newest records may be missing, and gives the log its topic's durability again.
+//! The log is recovered like a `quorum-memory` log: its unsynced tail is kept up to the first bad batch. The node then
+//! reports that the newest records may be missing, and restores the topic's durability for the log.
 
 use chronik_io::fs::DirEntry;
 use chronik_types::{Durability, Offset};
@@ -11,8 +11,8 @@ use crate::journal::record::RecoveryPoint;
 use crate::log::compact::CLEANED_FILE;
 
 impl Found {
-    /// What to recover instead from a directory with these files. If the journal is intact, it knows the log start offset, and
-    /// missing first segments are a corrupt range that a repair can fill.
+    /// Returns the state to recover in a salvage of a directory with these files. If the journal is intact, its log
+    /// start offset is kept, and missing first segments become a corrupt range that a repair can fill.
     pub(crate) fn salvaged(&self, files: &[DirEntry], is_journal_intact: bool) -> Self {
         let segments: Vec<_> = files
             .iter()
@@ -28,7 +28,7 @@ impl Found {
         // Compaction changes the positions in closed segments.
         let may_be_rewritten =
             known.segment != last && files.iter().any(|file| file.name == CLEANED_FILE);
-        // A power cut may have taken from the segments whatever the journal still has.
+        // After a power cut, the segments may lack any append that is still in the journal.
         let first_append = self
             .appends
             .first()

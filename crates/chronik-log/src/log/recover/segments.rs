@@ -1,4 +1,4 @@
-//! The first step of a log's recovery: brings its segment files back to the state of the recovery point.
+//! The first step of a log's recovery: restores its segment files to their state at the recovery point.
 
 use chronik_io::fs::{DirEntry, OpenMode};
 use chronik_io::sync::Mutex;
@@ -36,7 +36,7 @@ impl PartitionLog {
             state.directory.is_own = false;
             return Ok(());
         }
-        // Before any file is removed, so that a salvage still finds the later segments.
+        // This check runs before any file is removed, so that a salvage still finds the later segments.
         if let Some(last) = last {
             found.check_synced_bytes(last, &entries)?;
         }
@@ -81,10 +81,11 @@ impl PartitionLog {
             };
             state.segments.push_back(segment);
         }
-        // A truncation that is still to be redone may have removed it already.
+        // A truncation that is still to be redone may already have removed the recovery point's segment.
         let reaches = state.segments.iter().any(|segment| segment.base == last)
             || (cut_below && !state.segments.is_empty());
-        // A `quorum-memory` log that is to begin behind its end is emptied; that may have begun.
+        // A `quorum-memory` log whose start offset is beyond its end gets emptied, and some of its files may already be
+        // gone.
         let is_emptied =
             found.state.class == Durability::QuorumMemory && found.log_start > point.offset;
         if !reaches && !is_emptied {
@@ -132,7 +133,7 @@ impl PartitionLog {
                 continue;
             };
             let stale = match suffix {
-                // Left over from a deleted segment.
+                // The index is left over from a deleted segment.
                 "index" | "timeindex" | "txnindex" if Some(base) < first => true,
                 "log" | "index" | "timeindex" | "txnindex" if keeps_tail => {
                     last.is_none() && base < point.offset
@@ -143,7 +144,8 @@ impl PartitionLog {
             };
             if stale {
                 let removed = self.remove_if_there(&entry.name);
-                // A file beyond the cut would be taken for a part of the log later.
+                // Removing a file beyond the truncation offset must succeed, because it would later be mistaken for a
+                // part of the log.
                 if base < found.cut || suffix.contains('.') {
                     unless_refused(removed)?;
                 } else {
@@ -194,7 +196,8 @@ impl PartitionLog {
         }
         let mut segment = Segment::open(&self.shared, &self.dir, base, now.as_millis())?;
         if found.redoes_truncation() {
-            // What was appended after the truncation is cut off with it.
+            // The truncation also removes the appends that followed it, which sockets of the previous process may still
+            // be sending.
             segment.count_as_lent();
         }
         self.cut_at_point(segment, found, keeps_tail)
@@ -202,7 +205,7 @@ impl PartitionLog {
 
     fn redo_truncation(&self, state: &mut State, found: &Found) -> Result<(), Failed> {
         let disk = &*self.shared.env.disk;
-        // The truncation may have reached a segment and not its indexes.
+        // The truncation may have been applied to a segment but not to its indexes.
         for segment in &mut state.segments {
             let (size, end) = (segment.size, found.cut.get() - segment.base.get());
             segment.offsets.retain_checked(disk, |entry| {
@@ -217,9 +220,9 @@ impl PartitionLog {
     }
 
     fn rewrite_owner_file(&self, state: &mut State) -> Result<(), Failed> {
-        // The journal has a recovery point in this directory, so it is this log's.
+        // The journal has a recovery point in this directory, so the directory belongs to this log.
         state.directory.is_made = false;
-        // On a full disk a later start writes it.
+        // If the disk is full, a later start writes the file.
         let is_written = unless_out_of_space(self.make_dir(state))?.is_some();
         state.directory.is_made = true;
         tracing::warn!(

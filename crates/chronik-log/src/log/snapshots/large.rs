@@ -1,6 +1,6 @@
 //! Writes a large producer snapshot without the log's lock.
 //!
-//! A checkpoint copies the state under the lock. The copy goes to a temporary file, which gets its name
+//! A checkpoint copies the producer state under the lock. The copy is written to a temporary file, which is renamed
 //! once it is synced, and only if the log still has the history that the copy describes. Keeps I7.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use crate::log::{Gate, PartitionLog, State};
 use crate::producers::{self, Producers};
 use crate::transactions::IndexDigest;
 
-/// The file is synced in steps, because commits would wait behind one sync of all of it.
+/// The file is synced in steps of this size, because commits would wait behind a single sync of the whole file.
 const SYNC_STEP_BYTES: usize = 4 << 20;
 
 /// The producer state as of one offset, still to be written.
@@ -32,7 +32,7 @@ pub(in crate::log) struct LargeSnapshot {
     /// Wall-clock ms.
     now: i64,
     versions: Versions,
-    /// The log's `Snapshots::appended_bytes` at that offset.
+    /// The log's `Snapshots::appended_bytes` when the state was copied.
     appended_bytes: u64,
 }
 
@@ -54,8 +54,8 @@ impl PartitionLog {
         })
     }
 
-    /// Writes, syncs and names the file; the caller syncs the directory. Returns its offset, or `None`
-    /// if the log has changed meanwhile or the disk is full.
+    /// Writes, syncs and renames the file; the caller syncs the directory. Returns the snapshot's offset, or `None` if
+    /// the log has changed meanwhile or the disk is full.
     pub(in crate::log) async fn write_large_snapshot(
         self: &Arc<Self>,
         snapshot: LargeSnapshot,
@@ -65,7 +65,7 @@ impl PartitionLog {
         let temporary = format!("{name}.tmp");
         let written = self.write_in_steps(&temporary, bytes).await;
         let mut state = self.lock();
-        // A directory of this name may already be another topic's.
+        // If the log was deleted, a directory of this name may already belong to another topic.
         if state.gate == Gate::Deleted {
             return Ok(None);
         }
@@ -82,9 +82,10 @@ impl PartitionLog {
             return Ok(Some(snapshot.taken_at));
         }
         self.remove_if_there(&temporary)?;
-        // The next checkpoint tries again, also if the log is idle until then.
+        // This makes the next checkpoint try again, even if the log is idle until then.
         state.checkpoints.is_partial = true;
-        // Deletion frees space, so it cannot wait for a snapshot that needs some.
+        // On a full disk, segments may be deleted without the snapshot, because the deletion frees the space that the
+        // snapshot needs.
         if unless_out_of_space(renamed)?.is_none() {
             if is_current {
                 state.snapshots.cover(snapshot.taken_at);
@@ -125,7 +126,7 @@ impl PartitionLog {
 }
 
 impl LargeSnapshot {
-    /// Also drops the producers, which may take as long as encoding them.
+    /// Encodes the snapshot. It also drops the producers, because that may take as long as encoding them.
     fn encode(mut self) -> (Self, Bytes) {
         let producers = std::mem::take(&mut self.producers);
         let bytes = producers::encode(&producers, &self.indexes, self.is_unverified, self.now);

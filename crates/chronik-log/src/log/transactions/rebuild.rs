@@ -53,7 +53,7 @@ impl Replay {
         }
     }
 
-    /// Reads a segment with these offsets from `position` on.
+    /// Replays a segment from `position` on. `offsets` is the segment's offset range.
     pub(in crate::log) fn read(
         &mut self,
         scan: &SegmentScan,
@@ -78,7 +78,8 @@ impl Replay {
             self.next = header.next_offset();
         } else {
             self.note_corrupt(segment);
-            // The sequences of other batches still help to detect duplicates.
+            // A batch that is not transactional is still applied, because its sequence numbers help to detect
+            // duplicates.
             if header.is_transactional() || !segment.contains(&header.base_offset) {
                 return;
             }
@@ -90,7 +91,8 @@ impl Replay {
         }
     }
 
-    /// The unread batches may have ended any open transaction.
+    /// Marks the outcomes as unknown from the oldest open transaction on, because the unreadable batches may have ended
+    /// any open transaction.
     fn note_corrupt(&mut self, segment: &Range<Offset>) {
         let open = self.producers.first_open_transaction();
         let start = open.map_or(segment.start, |open| open.min(segment.start));
@@ -102,7 +104,7 @@ impl Replay {
 /// A transaction index whose file exists.
 #[derive(Debug)]
 pub(in crate::log) struct IndexFile {
-    /// Those of its segment.
+    /// The offsets of the index's segment.
     pub(in crate::log) offsets: Range<Offset>,
     pub(in crate::log) in_memory: Option<IndexDigest>,
 }
@@ -110,14 +112,14 @@ pub(in crate::log) struct IndexFile {
 /// The transaction indexes as of a producer snapshot, by the base offsets of their segments.
 #[derive(Debug)]
 pub(in crate::log) struct MatchedIndexes {
-    /// `None` stands for the index in memory.
+    /// The indexes to keep. `None` means that the index in memory is kept.
     kept: BTreeMap<Offset, Option<Box<TransactionIndex>>>,
     unused: Vec<Offset>,
     /// Whether every index that the snapshot needs is among those kept.
     pub(in crate::log) is_intact: bool,
 }
 
-/// Restores what [`PartitionLog::begin_transaction_repair`] changed.
+/// The values needed to undo [`PartitionLog::begin_transaction_repair`].
 #[derive(Debug)]
 pub(in crate::log) struct RepairUndo {
     unverified: Option<Range<Offset>>,
@@ -140,8 +142,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Finds the indexes that have a snapshot's digests. Changes nothing, and reads only the files whose
-    /// entries in memory are not those of the snapshot. Aborted records below `floor` are gone.
+    /// Finds the indexes that match a snapshot's digests, without changing anything. A file is read only if the index
+    /// in memory does not match. Aborted records below `floor` are gone, so their indexes are not needed.
     pub(in crate::log) fn match_transaction_indexes(
         &self,
         files: Vec<IndexFile>,
@@ -184,7 +186,7 @@ impl PartitionLog {
         Ok(matched)
     }
 
-    /// Leaves the log with the matched indexes only, in memory and on disk.
+    /// Installs the matched indexes, and removes all others from memory and from the disk.
     pub(in crate::log) fn install_transaction_indexes(
         &self,
         state: &mut State,
@@ -198,7 +200,7 @@ impl PartitionLog {
                     segment.aborted = Some(loaded);
                 }
                 Some(None) => {}
-                // A checkpoint may have written its file since the directory was listed.
+                // A checkpoint may have written this index's file since the directory was listed.
                 None => matched
                     .unused
                     .extend(segment.aborted.take().map(|_| segment.base)),
@@ -245,7 +247,7 @@ impl PartitionLog {
         replay.has_transactions = true;
         let replayed = self.finish_replay(state, replay);
         state.producers.adopt_transactions(replayed);
-        // A replay does not notice a missing segment.
+        // A replay does not notice a missing segment, so the transactions before one are marked as unverified here.
         if let Some(end) = state
             .findings
             .values()
@@ -338,14 +340,14 @@ impl PartitionLog {
         self.replay_to_end(&mut state, &mut replay, (at, position))?;
         self.replace_transactions(&mut state, replay)?;
         self.list_dirty(&mut state);
-        // Under the same lock, so that a later repair begins a rebuild of its own.
+        // The flags are cleared under the same lock, so that a later repair starts its own rebuild.
         state.transactions.is_rebuilding = false;
         state.transactions.is_rebuild_due = false;
         Ok(Attempt::Done)
     }
 
-    /// Called before another replica's batches replace a corrupt range. They may hold aborted records
-    /// that compaction had removed here, together with their index entries.
+    /// Called before another replica's batches replace a corrupt range. The batches may hold aborted records that
+    /// compaction had removed from this log, together with their index entries.
     pub(in crate::log) fn begin_transaction_repair(
         &self,
         damage: &Damage,
@@ -385,8 +387,8 @@ impl PartitionLog {
         }
     }
 
-    /// Whether a completed repair calls for [`Self::rebuild_transactions`]. A state that may be right
-    /// is kept while other ranges are corrupt, because a replay could not read those.
+    /// Whether [`Self::rebuild_transactions`] must run after a completed repair. While other ranges are corrupt, a
+    /// state that may be correct is kept, because a replay could not read those ranges.
     pub(in crate::log) fn needs_transaction_rebuild(&self) -> bool {
         let state = self.lock();
         let is_due = state.transactions.is_rebuild_due && state.findings.is_empty();
@@ -397,7 +399,7 @@ impl PartitionLog {
 /// How an attempt to rebuild ended.
 enum Attempt {
     Done,
-    /// Batches that it had read were removed or replaced.
+    /// Batches that the attempt had read were removed or replaced.
     Changed,
     Closed,
 }
@@ -414,7 +416,7 @@ impl State {
             .is_some_and(|at| self.segments[at].base == offset)
     }
 
-    /// Markers are missing before `end`, so no earlier transaction's outcome is known until a repair.
+    /// Marks the outcomes of all transactions below `end` as unknown until a repair, because markers are missing there.
     pub(in crate::log) fn doubt_transactions_below(&mut self, end: Offset) {
         self.transactions.unverified = Some(hull(
             self.transactions.unverified.take(),
@@ -434,7 +436,7 @@ impl State {
     }
 }
 
-/// The smallest range that contains both.
+/// The smallest range that contains both ranges.
 fn hull(known: Option<Range<Offset>>, added: Range<Offset>) -> Range<Offset> {
     match known {
         Some(known) => known.start.min(added.start)..known.end.max(added.end),

@@ -1,24 +1,26 @@
 //! Decides whether a group commit waits for more appends. No I/O.
 //!
-//! A producer with five requests in flight sends them one after the other. A commit that begins with the first
-//! leaves the others to a second one, and the responses keep the two groups apart for ever. So the writer waits
-//! for as many appends as were under way when one of the last two commits ended.
+//! A producer with five requests in flight sends them one after the other. A commit that begins with the first request
+//! leaves the others to a second commit, and the timing of the responses then keeps the two groups apart for ever. So
+//! the writer waits for as many appends as were in flight when one of the last two commits ended.
 //!
-//! Keeps: waiting does not raise the appends' mean latency by more than a small share of a commit. It delays
-//! the appends that are there, and saves those that come the rest of a commit; it goes on only while that pays.
+//! Keeps: waiting does not raise the appends' mean latency by more than a small share of a commit. Waiting delays the
+//! appends that are already queued, but saves later appends from waiting out a running commit. It continues only while
+//! the saving exceeds the delay.
 
 use std::time::Duration;
 
-/// From this size on a commit begins at once: receiving the next appends during it gains more than sharing it.
+/// From this size on, a commit begins at once, because overlapping it with receiving the next appends gains more than
+/// sharing it with them.
 pub(in crate::manager) const ENOUGH_BYTES: u64 = 56 << 10;
-/// A longer commit counts as this long, so that a slow disk earns no long waits.
+/// A longer commit counts as this long, so that a slow disk does not cause long waits.
 const COMMIT_MAX_US: i64 = 10_000;
 /// The first commit counts as this long at most.
 const COMMIT_FIRST_US: i64 = 100;
-/// Trying it again may add this part of a commit to each append's latency.
+/// Trials of waiting may add a commit's duration divided by this number to each append's latency.
 const TRIAL_PART: i64 = 128;
-/// The credit with which waiting begins, and the most that is saved up, in commits per append. The first
-/// wait is the longest, because it joins two groups.
+/// The credit at which waiting is turned on, and the most credit that is saved up, both in commit durations per append.
+/// The first wait is the longest, because it merges two groups.
 const CREDIT_TO_TRY: i64 = 2;
 const CREDIT_MAX: i64 = 16;
 
@@ -28,7 +30,7 @@ pub(in crate::manager) struct Gather {
     /// The greater of the last two values of `under_way`, because a client may wait for both of its groups.
     expected: usize,
     under_way: usize,
-    /// A moving average, on which a single stall has little effect.
+    /// A moving average of the commit duration, on which a single stall has little effect.
     commit_us: i64,
     /// The latency that waiting has saved, summed over the appends.
     credit_us: i64,
@@ -44,19 +46,19 @@ fn number(count: usize) -> i64 {
 }
 
 impl Gather {
-    /// For how many more appends a window of `count` waits, and for how long at most.
+    /// Returns how many more appends a group commit of `count` appends should wait for, and the longest time to wait.
     pub(in crate::manager) fn wait(&self, count: usize) -> Option<(usize, Duration)> {
         let patience = Duration::from_micros(self.commit_us.unsigned_abs());
         (count < self.expected && self.is_on).then(|| (self.expected - count, patience))
     }
 
-    /// A window of `count` appends has waited, and `added` have joined it.
+    /// Records that a group commit of `count` appends has waited for `time`, during which `added` appends joined it.
     pub(in crate::manager) fn on_waited(&mut self, time: Duration, count: usize, added: usize) {
         let waited = micros(time, 2 * COMMIT_MAX_US);
         self.credit_us += number(added) * (self.commit_us - waited) - number(count) * waited;
     }
 
-    /// A window of `count` appends is durable, and `queued` have come meanwhile.
+    /// Records that a group commit of `count` appends is durable, and that `queued` appends arrived meanwhile.
     pub(in crate::manager) fn on_committed(&mut self, time: Duration, count: usize, queued: usize) {
         self.expected = std::mem::replace(&mut self.under_way, count + queued).max(count + queued);
         let time = micros(
@@ -81,7 +83,8 @@ mod tests {
 
     const COMMIT: Duration = Duration::from_millis(1);
 
-    /// Of 10,000 windows with one append, whose `others` come after `delay`: how many wait.
+    /// Runs 10,000 group commits of one append, with `others` more arriving after `delay`. Returns how many of the
+    /// commits waited.
     fn waits(gather: &mut Gather, others: usize, delay: Duration) -> usize {
         gather.on_committed(COMMIT, 1, others);
         let waits = (0..10_000).filter(|_| {

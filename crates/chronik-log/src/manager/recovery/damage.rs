@@ -1,6 +1,7 @@
 //! What recovery does with a journal that cannot account for the partition directories.
 //!
-//! It refuses before it cuts any log (I1, I13). A salvage goes on, and takes the logs from their own files.
+//! Recovery refuses to start before it truncates any log (I1, I13). A salvage continues instead, and recovers the logs
+//! from their own files.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use crate::journal::record::LogId;
 use crate::journal::scan::{Scanned, Traced};
 use crate::log::{Loss, OWNER_FILE, PartitionKey, Shared, dir_name_of, is_partition_dir};
 
-/// Fails if logs would pass for complete and are not. A salvage returns true instead, and adds the partitions that only
-/// their directories show.
+/// Fails if the journal's damage could make incomplete logs look complete. In a salvage, it returns true instead, and
+/// adds the partitions that are known only from their directories.
 pub(super) fn check_journal(shared: &Shared, scanned: &mut Scanned) -> Result<bool, OpenError> {
     if scanned.lost_end.is_none() && scanned.hole.is_none() && !scanned.live.is_empty() {
         return Ok(false);
@@ -34,7 +35,8 @@ pub(super) fn check_journal(shared: &Shared, scanned: &mut Scanned) -> Result<bo
         .filter_map(|entry| PartitionKey::of_directory(disk, root, &entry.name));
     let unknown: Vec<_> = keys.filter(|key| !scanned.knows(&key.id())).collect();
     let reason = match (entries.first(), &scanned.lost_end, &scanned.hole) {
-        // A journal is durable before the first partition is made.
+        // The journal is durable before the first partition is created, so partitions without a journal mean that it
+        // was lost.
         (Some(first), ..) if scanned.live.is_empty() => format!(
             "it has no readable file, but the data directory has partitions, such as {}",
             first.name
@@ -68,7 +70,8 @@ pub(super) fn check_journal(shared: &Shared, scanned: &mut Scanned) -> Result<bo
     Ok(true)
 }
 
-/// On a filesystem that ignores case: the logs whose directory belongs to a log with a name in another case.
+/// Finds the logs whose directory belongs to another log with a name that differs only in case. This applies on a
+/// case-insensitive filesystem.
 pub(super) fn case_conflicts(shared: &Shared, scanned: &Scanned) -> BTreeMap<LogId, Loss> {
     let mut by_directory = BTreeMap::<_, Vec<_>>::new();
     for (id, traced) in &scanned.partitions {

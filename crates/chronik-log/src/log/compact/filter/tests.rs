@@ -1,4 +1,4 @@
-//! Compaction of small logs held in memory, pass after pass.
+//! Tests repeated compaction passes over small logs in memory.
 
 use chronik_io::{Clock, Waits};
 use chronik_protocol::{BatchBuilder, Codec, ProducerStamp, RecordIter};
@@ -51,7 +51,7 @@ fn marker(base: i64, id: i64, commits: bool) -> Bytes {
     builder.build().unwrap()
 }
 
-/// One pass over a log whose dirty part begins at `dirty`, ending at its end.
+/// Runs one pass over the whole log, whose dirty part begins at `dirty`.
 fn pass(log: &[Bytes], dirty: i64, now: i64, last_batches: &LastBatches) -> Vec<Bytes> {
     let mut superseded = Superseded::new(Offset::new(dirty), [3, 4]);
     let codecs = CodecPool::new(Clock::real(), Waits::default(), 4 << 20);
@@ -103,7 +103,7 @@ fn clean(log: &[Bytes], now: i64) -> Vec<Bytes> {
     pass(log, 0, now, &LastBatches::new())
 }
 
-/// Batches in one line: `base..=last` and the offsets of the records.
+/// Formats the batches in one line, each as `base..=last` and the offsets of its records.
 fn shape(log: &[Bytes]) -> String {
     let mut text = String::new();
     for batch in log {
@@ -184,7 +184,7 @@ fn the_last_batch_of_a_producer_and_the_last_of_the_round_stay_without_records()
     assert_eq!(shape(&after), "1..=1[] 3..=4[3] 5..=5[]");
     let kept = Header::parse(&after[0]).unwrap().producer.unwrap();
     assert_eq!(kept.first_sequence.map(|s| s.get()), Some(1));
-    // A later round ends further on and its producer has written again.
+    // The empty batches are removed once a later round ends further on and the producer has written again.
     let more = [after, vec![batch(6, &[("b", Some("1"))])]].concat();
     assert_eq!(shape(&clean(&more, NOW)), "3..=4[3] 6..=6[6]");
 }
@@ -222,7 +222,7 @@ fn a_marker_stays_until_its_data_is_gone_and_then_until_a_horizon() {
     assert_eq!(clean(&second, NOW + RETENTION - 1), second);
     let third = clean(&second, NOW + RETENTION);
     assert_eq!(shape(&third), "2..=2[2]");
-    // The marker is the last that a producer with state wrote: its epoch has to stay.
+    // If the marker is the last batch of a producer with state, an empty batch must preserve the producer epoch.
     let epoch = ProducerEpoch::new(0);
     let last = [(ProducerId::new(7), (epoch, None))].into();
     let fenced = pass(&second, 0, NOW + RETENTION, &last);
