@@ -1,12 +1,13 @@
-//! Fits glibc's allocator to the node's memory (mallopt(3), decision 0053). With another C library nothing is done.
+//! Tunes glibc's allocator for the node's memory (mallopt(3), decision 0053). Does nothing with another C library.
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[allow(unsafe_code)]
 mod platform {
-    /// Free memory in one arena is of no use to the others.
+    /// The memory that justifies one more arena. Arenas are limited, because one arena cannot use the free memory of
+    /// another.
     const MEMORY_PER_ARENA: u64 = 256 << 20;
-    /// Larger blocks go back to the system when they are freed. An arena keeps twice as much at its end, so that the
-    /// requests of the next journal window need no page faults.
+    /// Blocks above this size are returned to the system when they are freed. An arena keeps twice this much free
+    /// memory at its end, so that the requests of the journal's next group commit cause no page faults.
     const BLOCK_BYTES_MAX: i32 = 4 << 20;
 
     pub(super) fn configure(memory: u64) {
@@ -18,18 +19,18 @@ mod platform {
             (libc::M_MMAP_THRESHOLD, BLOCK_BYTES_MAX),
             (libc::M_TRIM_THRESHOLD, 2 * BLOCK_BYTES_MAX),
         ] {
-            // SAFETY: it takes two integers. A failure keeps the default.
+            // SAFETY: `mallopt` takes only two integers. On failure, the default stays in effect.
             unsafe { libc::mallopt(parameter, value) };
         }
     }
 
     pub(super) fn release() {
-        // SAFETY: it locks each arena, and touches only free memory.
+        // SAFETY: `malloc_trim` locks each arena, and touches only free memory.
         unsafe { libc::malloc_trim(0) };
     }
 
     pub(super) fn allocated() -> Option<u64> {
-        // SAFETY: it locks each arena, and returns a plain struct. `mallinfo2` would need glibc 2.33.
+        // SAFETY: `mallinfo` locks each arena, and returns a plain struct. `mallinfo2` would need glibc 2.33.
         let info = unsafe { libc::mallinfo() };
         Some(u64::from(info.uordblks.cast_unsigned()) + u64::from(info.hblkhd.cast_unsigned()))
     }
@@ -46,8 +47,8 @@ mod platform {
     }
 }
 
-/// Limits the arenas by `memory` bytes, where glibc would take eight for each of the host's cores. Call it before any thread is
-/// started.
+/// Limits the number of arenas according to `memory` bytes; by default glibc allows eight for each of the host's cores.
+/// Must be called before any thread is started.
 pub fn configure(memory: u64) {
     platform::configure(memory);
 }

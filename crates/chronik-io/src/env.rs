@@ -1,7 +1,7 @@
-//! What a node is given of the world: disk, clock, randomness, and the way out.
+//! A node's environment: disk, clock, randomness, and the exit handler.
 //!
-//! Absent: sockets ([`crate::net`]) and tasks ([`crate::task`]), which belong to the runtime the
-//! node runs on and not to a value it holds.
+//! Absent: sockets ([`crate::net`]) and tasks ([`crate::task`]), which belong to the node's runtime and not to a value
+//! that the node holds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -15,24 +15,24 @@ use crate::fs::{Disk, RealDisk};
 use crate::sync::Mutex;
 use crate::waits::{Wait, WaitCause, Waits};
 
-/// The world of one node. Cheap to clone.
+/// The environment of one node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Env {
-    /// Its files.
+    /// The node's filesystem.
     pub disk: Arc<dyn Disk>,
-    /// Its clocks.
+    /// The node's monotonic and wall clocks.
     pub clock: Clock,
-    /// Its randomness.
+    /// The node's random number generator.
     pub rng: Rng,
-    /// How it ends itself.
+    /// The handler that stops the node.
     pub exit: Exit,
-    /// What its requests are waiting for.
+    /// Tracks what the node's requests are waiting for.
     pub waits: Waits,
 }
 
 impl Env {
-    /// The real machine, for the one node of this process. From now on a panic stops the process
-    /// with [`ExitCode::Internal`], as [`crate::panic`] describes.
+    /// Returns the real environment, for the only node of this process. From now on a panic stops the process with
+    /// [`ExitCode::Internal`], as [`crate::panic`] describes.
     #[must_use]
     pub fn process() -> Self {
         let exit = Exit::process();
@@ -55,24 +55,24 @@ impl Env {
 /// Monotonic and wall-clock time. Virtual in simulation.
 #[derive(Clone, Debug)]
 pub struct Clock {
-    /// Where the monotonic clock's zero lies.
+    /// The zero point of the monotonic clock.
     start: tokio::time::Instant,
-    /// Wall-clock milliseconds at `start`; `None` asks the system each time.
+    /// Wall-clock milliseconds at `start`. With `None`, the system clock is read each time.
     wall_at_start: Option<Arc<AtomicI64>>,
     reference: Arc<Mutex<WallReference>>,
 }
 
-/// What a wall clock is checked against. Bounds are [offsets](Clock::offset_ms) from the monotonic clock,
-/// so a step of the wall clock shows at once.
+/// The reference that a wall clock is checked against. Bounds are [offsets](Clock::offset_ms) from the monotonic clock,
+/// so a step of the wall clock is detected at once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum WallReference {
-    /// Nothing: the clock is taken to be right.
+    /// There is no reference, so the clock is assumed to be correct.
     #[default]
     None,
-    /// Other clocks, which have not been read yet.
+    /// The reference consists of other clocks, which have not been read yet.
     Unknown,
-    /// Other clocks, by which this one should be at least `min_ms` and at most `max_ms`. If they
-    /// contradict each other, `min_ms` is the larger.
+    /// According to the other clocks, this clock's offset should be between `min_ms` and `max_ms`. If the other clocks
+    /// contradict each other, `min_ms` is the larger value.
     Bounds {
         /// The lower bound.
         min_ms: i64,
@@ -81,7 +81,7 @@ pub enum WallReference {
     },
 }
 
-/// A wall clock that is further from its reference than this deletes nothing by time.
+/// If the wall clock differs from its reference by more than this, no data is deleted by time.
 const SKEW_MS_MAX: i64 = 5 * 60 * 1000;
 
 impl Clock {
@@ -105,8 +105,8 @@ impl Clock {
         }
     }
 
-    /// Sets the wall clock of a simulation forward or back, for all clones. The monotonic clock goes
-    /// on as before, and the machine's own clocks are left alone.
+    /// Steps the wall clock of a simulation forward or back, for all clones. This affects neither the monotonic clock
+    /// nor a real clock.
     pub fn step_wall(&self, by_ms: i64) {
         if let Some(start) = &self.wall_at_start {
             start.fetch_add(by_ms, Ordering::Relaxed);
@@ -144,7 +144,7 @@ impl Clock {
         *self.reference.lock() = reference;
     }
 
-    /// The wall-clock time by which data may be deleted; `None` while the clock may be far off.
+    /// Returns the wall-clock time for time-based deletion, or `None` while the clock may be far off.
     #[must_use]
     pub fn trusted_wall(&self) -> Option<Timestamp> {
         let wall = self.wall();
@@ -159,8 +159,8 @@ impl Clock {
         skew.filter(|skew| skew.saturating_abs() > SKEW_MS_MAX)
     }
 
-    /// The wall clock, or its reference if the clock is far behind. What is stamped with it does not look
-    /// old once the clock has been corrected.
+    /// Returns the wall-clock time, or the reference time if the clock is far behind. Data that is stamped with this
+    /// time does not look old once the clock has been corrected.
     #[must_use]
     pub fn latest_wall(&self) -> Timestamp {
         let wall = self.wall();
@@ -211,7 +211,7 @@ impl Rng {
         self.0.lock().random()
     }
 
-    /// A number of `0..bound`; `bound` is at least 1.
+    /// Returns a number in `0..bound`; `bound` is at least 1.
     #[must_use]
     pub fn below(&self, bound: u64) -> u64 {
         self.next_u64() % bound.max(1)
@@ -236,13 +236,14 @@ impl Rng {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum ExitCode {
-    /// Stopped as asked.
+    /// The process stopped on request.
     Success = 0,
-    /// Anything without a code of its own.
+    /// A failure that has no more specific code.
     Failure = 1,
     /// The command line or configuration is wrong.
     Usage = 2,
-    /// The data directory is locked, foreign, newer, read-only or damaged.
+    /// The data directory is locked, belongs to another node or cluster, has a newer format, is read-only, or is
+    /// damaged.
     DataDirectory = 3,
     /// An address is in use or cannot be bound.
     Address = 4,
@@ -250,14 +251,15 @@ pub enum ExitCode {
     Storage = 5,
     /// An invariant is broken: a panic under a lock, or in a task that owns state.
     Internal = 6,
-    /// Another process has this node's place in the cluster, or the node was removed from it.
+    /// Another process has replaced this node in the cluster, or the node was removed from the cluster.
     Replaced = 7,
 }
 
-/// What an operator is told with [`ExitCode::DataDirectory`] where the directory has lost something.
+/// The advice to the operator that accompanies [`ExitCode::DataDirectory`] when the directory has lost data.
 pub const MOVE_ASIDE: &str = "Move the data directory aside and restart: the node replicates its data from the other nodes. On a single node, restore a backup";
 
-/// Ends the node. Real: the process, at once, without destructors. Simulated: the host.
+/// Stops the node. In production, the process exits at once, without running destructors. In simulation, the host is
+/// stopped.
 #[derive(Clone)]
 pub struct Exit(Arc<End>);
 
@@ -282,21 +284,21 @@ impl Exit {
         }))
     }
 
-    /// Calls `end` instead, which marks a simulated host as dead.
+    /// Returns a handler that calls `end` instead of exiting, for example to mark a simulated host as dead.
     #[must_use]
     pub fn with(end: impl Fn(ExitCode, &str) + Send + Sync + 'static) -> Self {
         Self(Arc::new(end))
     }
 
-    /// Ends the node and never returns: in simulation the caller's task stays parked until its
-    /// host is taken away, so that no code runs after a failure it cannot survive.
+    /// Stops the node and never returns. In simulation, the caller's task stays parked until its host is removed, so
+    /// that no code runs after a fatal failure.
     pub async fn fatal(&self, code: ExitCode, reason: &str) -> ! {
         (self.0)(code, reason);
         std::future::pending::<()>().await;
         unreachable!("a pending future is never ready")
     }
 
-    /// As [`Exit::fatal`] where there is nothing to await; the caller must do nothing more.
+    /// Like [`Exit::fatal`], for callers that cannot await. The caller must do nothing more afterwards.
     pub fn request(&self, code: ExitCode, reason: &str) {
         (self.0)(code, reason);
     }
@@ -313,7 +315,7 @@ mod tests {
         clock.sleep_until(Instant::from_nanos(5_000_000_000)).await;
         assert_eq!(clock.now(), Instant::from_nanos(5_000_000_000));
         assert_eq!(clock.wall(), Timestamp::from_millis(6_000));
-        // A moment that has passed costs no wait.
+        // A deadline in the past causes no wait.
         clock.sleep_until(Instant::from_nanos(1)).await;
         assert_eq!(clock.wall(), Timestamp::from_millis(6_000));
         clock.clone().step_wall(-2_000);

@@ -24,13 +24,14 @@ type Handler = extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void);
 
 struct Installed {
     is_json: bool,
-    /// In the order of [`SIGNALS`]. The standard library has one that reports a stack overflow.
+    /// The previous handlers, in the order of [`SIGNALS`]. The standard library installs one that reports a stack
+    /// overflow.
     previous: [Option<Handler>; SIGNALS.len()],
 }
 
 static INSTALLED: OnceLock<Installed> = OnceLock::new();
 
-/// From now on a fatal signal leaves a line on standard error.
+/// Installs handlers that write a line to standard error on a fatal signal.
 pub fn log_fatal_signals(is_json: bool) {
     INSTALLED.get_or_init(|| Installed {
         is_json,
@@ -38,7 +39,7 @@ pub fn log_fatal_signals(is_json: bool) {
     });
 }
 
-/// Returns the handler that the signal had.
+/// Installs the handler for `signal`, and returns the previous handler.
 fn install(signal: c_int) -> Option<Handler> {
     // SAFETY: zeros are a valid `sigaction`. With SA_SIGINFO, a handler has the signature of `Handler`.
     unsafe {
@@ -81,7 +82,7 @@ fn write_line(signal: &str, is_json: bool) {
         .unwrap_or_default();
     let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let mut line = Cursor::new([0_u8; 320]);
-    // A line that does not fit is cut.
+    // A line that does not fit is truncated.
     let _ = if is_json {
         writeln!(
             line,

@@ -1,9 +1,9 @@
-//! Files. [`Disk`] and [`File`] are what a node sees; [`RealDisk`] and, in simulation, `SimDisk`
-//! stand behind them and pass one conformance suite.
+//! File access. A node uses the traits [`Disk`] and [`File`]. [`RealDisk`] and, in simulation, `SimDisk` implement
+//! them, and pass the same conformance suite.
 //!
-//! Reads and page-cache writes are synchronous calls; whatever waits for stable storage
-//! ([`File::sync`], [`File::commit`], [`Disk::sync_dir`]) is a future, because it runs on a thread
-//! of its own in the real world and in virtual time in the simulated one.
+//! Reads and writes to the page cache are synchronous calls. Operations that wait for stable storage ([`File::sync`],
+//! [`File::commit`], [`Disk::sync_dir`]) return futures, because they run on a separate thread in production, and in
+//! virtual time in simulation.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -48,39 +48,39 @@ pub async fn open_patiently(
     }
 }
 
-/// A wait for stable storage. Dropping it does not undo what was asked for.
+/// A wait for stable storage. Dropping the future does not undo the operation.
 pub type IoFuture<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'static>>;
 
-/// How [`Disk::open`] opens.
+/// The mode in which [`Disk::open`] opens a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OpenMode {
     /// An existing file, for reading.
     Read,
     /// An existing file, for reading and writing.
     ReadWrite,
-    /// For reading and writing; made empty (mode 0640) if it is not there.
+    /// For reading and writing; an empty file (mode 0640) is created if none exists.
     CreateOrOpen,
     /// For reading and writing; must not exist yet.
     CreateNew,
 }
 
-/// One name in a directory.
+/// One entry of a directory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct DirEntry {
     /// The name without its directory.
     pub name: String,
-    /// Whether it is a directory itself.
+    /// Whether the entry is a directory.
     pub is_dir: bool,
-    /// Bytes; 0 for a directory.
+    /// The size in bytes; 0 for a directory.
     pub len: u64,
 }
 
-/// Room on the filesystem that holds a path.
+/// The disk space of the filesystem that holds a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Space {
     /// Bytes an unprivileged process may still write.
     pub available: u64,
-    /// Bytes in all.
+    /// The total size in bytes.
     pub total: u64,
 }
 
@@ -90,11 +90,11 @@ pub trait DirLock: Debug + Send + Sync {}
 /// A filesystem. Names become durable by [`Disk::sync_dir`] of their directory, contents by
 /// [`File::sync`]; a crash may keep or lose anything else.
 pub trait Disk: Debug + Send + Sync + 'static {
-    /// Opens a file. Errors as the operating system's.
+    /// Opens a file. The errors are those of the operating system.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
-    /// Makes a directory and its parents (mode 0750); fine if it exists.
+    /// Creates a directory and its parents (mode 0750). Succeeds if the directory already exists.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Unlinks a file; open handles go on working.
+    /// Unlinks a file; open handles remain usable.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes an empty directory.
     fn remove_dir(&self, path: &Path) -> io::Result<()>;
@@ -102,17 +102,17 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// The names in a directory, sorted.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
-    /// Whether a file or directory is there.
+    /// Whether a file or directory exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
-    /// Whether `path` is known to lead to nothing, or to another file than the open one.
+    /// Whether `path` is known not to exist, or to refer to a different file than the open one.
     fn is_unlinked(&self, path: &Path, _file: &dyn File) -> bool {
         matches!(self.exists(path), Ok(false))
     }
 
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> IoFuture<()>;
-    /// [`File::sync`] of every file, opened by this disk. Far cheaper than one by one when they are
-    /// many.
+    /// Runs [`File::sync`] on every file, all of which this disk must have opened. For many files, this is far cheaper
+    /// than syncing them one by one.
     fn sync_files(&self, files: Vec<Arc<dyn File>>) -> IoFuture<()> {
         let waits: Vec<_> = files.iter().map(|file| file.sync()).collect();
         Box::pin(async move {
@@ -122,11 +122,11 @@ pub trait Disk: Debug + Send + Sync + 'static {
             Ok(())
         })
     }
-    /// [`Disk::sync_files`] while clients wait: never queued behind background work.
+    /// Like [`Disk::sync_files`], for syncs that clients wait for. It is never queued behind background work.
     fn commit_files(&self, files: Vec<Arc<dyn File>>) -> IoFuture<()> {
         self.sync_files(files)
     }
-    /// [`Disk::sync_dir`] of every directory; those that are not there are returned.
+    /// Runs [`Disk::sync_dir`] on every directory, and returns the directories that do not exist.
     fn sync_dirs(&self, dirs: Vec<PathBuf>) -> IoFuture<Vec<PathBuf>> {
         let waits: Vec<_> = dirs.iter().map(|dir| self.sync_dir(dir)).collect();
         Box::pin(async move {
@@ -140,15 +140,15 @@ pub trait Disk: Debug + Send + Sync + 'static {
             Ok(missing)
         })
     }
-    /// Keeps the files of `dir` in `parent/name`, with `dir` a symbolic link to that. Without `parent`,
-    /// brings them back from a directory called `name`; other links stay. Blocks, and survives a crash
-    /// at any moment. Returns whether files were moved.
+    /// Moves the files of `dir` to `parent/name`, and makes `dir` a symbolic link to that directory. Without `parent`,
+    /// moves the files back if `dir` links to a directory called `name`; any other link is left alone. The call blocks,
+    /// and is safe against a crash at any moment. Returns whether files were moved.
     fn relocate_dir(&self, _dir: &Path, parent: Option<&Path>, _name: &str) -> io::Result<bool> {
         parent.map_or(Ok(false), |_| Err(io::ErrorKind::Unsupported.into()))
     }
     /// Takes the exclusive lock of a directory; `WouldBlock` when another process has it.
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn DirLock>>;
-    /// How full the filesystem is.
+    /// Returns the available and total space of the filesystem.
     fn space(&self, path: &Path) -> io::Result<Space>;
     /// How many more files the filesystem can hold, where it has such a limit.
     fn free_inodes(&self, _path: &Path) -> Option<u64> {
@@ -161,7 +161,7 @@ pub trait Disk: Debug + Send + Sync + 'static {
 
 /// An open file. All methods take positions: there is no cursor to share.
 pub trait File: Debug + Send + Sync + 'static {
-    /// The descriptor of a file of the machine's; `None` for a simulated one.
+    /// The descriptor of a real file; `None` for a simulated one.
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None
     }
@@ -180,51 +180,52 @@ pub trait File: Debug + Send + Sync + 'static {
         buf.truncate(filled);
         Ok(buf)
     }
-    /// [`File::read_at`] if it need not wait for the device, else `None`, with `buf` in any state:
-    /// the caller then reads where it may block.
+    /// Like [`File::read_at`], but returns `None` if the read would wait for the device. The contents of `buf` are then
+    /// unspecified, and the caller repeats the read on a thread that may block.
     fn read_resident(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
         self.read_at(buf, offset).map(Some)
     }
-    /// [`File::read_at`] from the device, which neither uses nor fills the page cache. A plain read where
-    /// the filesystem cannot do that, or if `offset` is not a multiple of 4,096.
+    /// Like [`File::read_at`], but reads from the device, and neither uses nor fills the page cache. Falls back to a
+    /// plain read if the filesystem cannot do that, or if `offset` is not a multiple of 4,096.
     fn read_uncached(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.read_at(buf, offset)
     }
-    /// Whether all of a range is in the page cache now, without reading any of it. False where that
-    /// cannot be told.
+    /// Whether a range is entirely in the page cache now, without reading any of it. Returns false if that cannot be
+    /// determined.
     fn is_resident(&self, _offset: u64, _len: usize) -> bool {
         false
     }
-    /// From now on the file is appended to through this handle, which keeps track for [`File::is_as_written`]
-    /// and [`Disk::space`].
+    /// Declares that the file is appended to through this handle from now on. The handle tracks the appends for
+    /// [`File::is_as_written`] and [`Disk::space`].
     fn track_appends(&self) {}
 
-    /// Whether the cached bytes from `offset` on are still those that this handle wrote, and were not read back from the
-    /// device. False where that cannot be told.
+    /// Whether the cached bytes from `offset` on are still those that this handle wrote, and were not read back from
+    /// the device. Returns false if that cannot be determined.
     fn is_as_written(&self, _offset: u64) -> bool {
         false
     }
 
-    /// [`File::read_resident`] within a range that [`File::is_resident`] has just confirmed, without asking again.
+    /// Like [`File::read_resident`], within a range that [`File::is_resident`] has just confirmed, so the check is not
+    /// repeated.
     fn read_confirmed(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
         self.read_resident(buf, offset)
     }
 
-    /// Tells it from the other files of its filesystem, whatever its name becomes; `None` where that
-    /// is not known.
+    /// An id that distinguishes the file from all others on its filesystem, even after a rename; `None` if it is not
+    /// known.
     fn identity(&self) -> Option<u64> {
         None
     }
-    /// [`File::set_len`] to less, for a file of which [`crate::net::send_file`] has sent bytes behind
-    /// `len`: sockets that still refer to them keep them as they are. A plain cut puts zeros into the rest
-    /// of the page cache's piece (folio) that it goes through. Waits for the device.
+    /// Shrinks a file like [`File::set_len`], when [`crate::net::send_file`] has sent bytes beyond `len`. Sockets that
+    /// still refer to those bytes keep them unchanged, whereas a plain truncation would zero the rest of the page cache
+    /// folio that contains `len`. Waits for the device.
     fn cut_sent(&self, len: u64) -> io::Result<()> {
         self.set_len(len)
     }
-    /// A range will be read soon: brings it into the page cache without waiting. A hint.
+    /// Hints that a range will be read soon, so that the kernel loads it into the page cache. Does not wait.
     fn will_need(&self, _offset: u64, _len: u64) {}
-    /// Writes all of `bufs`, one after the other, into the page cache, with as few system calls
-    /// as the platform allows. On an error an unknown part was written.
+    /// Writes all of `bufs`, one after the other, into the page cache, with as few system calls as the platform allows.
+    /// After an error, an unknown part has been written.
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()>;
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
@@ -232,35 +233,35 @@ pub trait File: Debug + Send + Sync + 'static {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// When it was last written, by the wall clock, to the second; `None` where that is not known.
+    /// The wall-clock time of the last write, to the second; `None` if it is not known.
     fn modified(&self) -> Option<Timestamp> {
         None
     }
-    /// Cuts or extends (with zeros) to a length.
+    /// Truncates the file to `len`, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Reserves blocks so that writing within `len` cannot run out of space. A shorter file
     /// becomes `len` long, reading as zeros.
     fn allocate(&self, len: u64) -> io::Result<()>;
-    /// Starts writing dirty pages of a range back, without waiting and without any promise.
+    /// Starts the writeback of a range's dirty pages, without waiting and without any guarantee.
     fn start_writeback(&self, offset: u64, len: u64);
-    /// Like [`File::start_writeback`], but ready when the device has taken the pages, which makes nothing
-    /// durable. An error counts as that of a sync, because the next sync may not report it again.
+    /// Like [`File::start_writeback`], but completes when the device has accepted the pages, which does not make them
+    /// durable. An error must be treated like a failed sync, because the next sync may not report it again.
     fn write_back(&self, offset: u64, len: u64) -> IoFuture<()> {
         self.start_writeback(offset, len);
         Box::pin(std::future::ready(Ok(())))
     }
-    /// `fdatasync`: what was written before the call is durable when the future is ready. It runs
-    /// off the caller's thread. After an error nothing written since the last success may be
-    /// believed, and the caller ends the process for what it covers.
+    /// Runs `fdatasync` off the caller's thread: everything written before the call is durable when the future
+    /// completes. After an error, nothing written since the last successful sync can be trusted, so the caller ends the
+    /// process if it relies on that data.
     fn sync(&self) -> IoFuture<()>;
     /// [`File::write_at`] and then [`File::sync`], both off the caller's thread.
     fn commit(&self, bufs: Vec<Bytes>, offset: u64) -> IoFuture<()>;
-    /// [`File::commit`] past the page cache, for bytes that nobody reads soon. A plain commit where the filesystem
-    /// cannot do that, or unless `offset` and the length are multiples of 4,096.
+    /// Like [`File::commit`], but bypasses the page cache, for bytes that will not be read soon. Falls back to a plain
+    /// commit if the filesystem cannot do that, or if `offset` or the length is not a multiple of 4,096.
     fn commit_uncached(&self, bufs: Vec<Bytes>, offset: u64) -> IoFuture<()> {
         self.commit(bufs, offset)
     }
-    /// Takes the file's synced pages out of the page cache, without waiting. A hint.
+    /// Hints that the file's synced pages can be dropped from the page cache. Does not wait.
     fn drop_cached(&self) {}
 }
 
@@ -279,7 +280,8 @@ pub fn ignores_case(disk: &dyn Disk, dir: &Path, name: &str) -> bool {
     disk.exists(&dir.join(&other)).unwrap_or(false) && !is_listed()
 }
 
-/// Removes a file that only takes space. One that is missing, or that the filesystem refuses to remove, is no error.
+/// Removes a file that is no longer needed. It is not an error if the file is missing, or if the filesystem refuses to
+/// remove it.
 pub fn remove_obsolete(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     match disk.remove_file(path) {
         Err(error)
@@ -291,7 +293,8 @@ pub fn remove_obsolete(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether a deletion failed because of an owner, a mode, an attribute or a mount. If so, logs it.
+/// Whether a deletion failed because of the file's owner, mode or attributes, or because of a mount. If so, logs the
+/// failure.
 pub fn log_refused_deletion(path: &Path, error: &io::Error) -> bool {
     let is_refused = matches!(
         error.kind(),

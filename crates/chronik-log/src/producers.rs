@@ -1,15 +1,16 @@
 //! The producers of one log: their epochs, their last five batches and their open transactions.
 //!
-//! Keeps I7: a sequence is stored once and in order. An exact repetition of one of the last five
-//! batches is answered with its first offsets; anything else must follow the last batch. A
-//! producer without state may start at any sequence, as in Kafka: its state may have expired, or
-//! its topic may have been created again.
+//! Maintains I7: each sequence is stored once and in order. A retry of one of the last five batches gets the offsets of
+//! the original batch; any other batch must follow the last one. A producer without state may start at any sequence, as
+//! in Kafka, because its state may have expired, or its topic may have been recreated.
 //!
-//! The map is copy-on-write, so a copy costs nothing under the log's lock. Whatever reads all producers
-//! takes a copy, and reads it without the lock.
+//! The map is copy-on-write, so cloning it under the log's lock is cheap. Code that reads all producers takes a clone,
+//! and reads it without the lock.
 //!
-//! - `verification`: the rules for transactional batches and markers. - `unstable`: the last stable
-//!   offset. - `snapshot`: the file format. - `last_batches`: what compaction keeps.
+//! - `verification`: the rules for transactional batches and markers.
+//! - `unstable`: the last stable offset.
+//! - `snapshot`: the file format.
+//! - `last_batches`: the batches that compaction keeps.
 
 mod last_batches;
 mod snapshot;
@@ -37,7 +38,7 @@ pub use verification::{TransactionalWrite, VerificationGuard};
 /// Batches remembered per producer: Kafka's clients have at most five in flight.
 const BATCHES_MAX: usize = 5;
 
-/// The producers that one step of a check for expiry reads.
+/// The number of producers that one step of an expiry check reads.
 const EXPIRY_STEP: usize = 8192;
 
 /// One remembered batch.
@@ -50,48 +51,48 @@ pub(crate) struct BatchMark {
     pub(crate) timestamp: i64,
 }
 
-/// What is known of one producer.
+/// The state of one producer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Producer {
     pub(crate) epoch: ProducerEpoch,
     pub(crate) batches: VecDeque<BatchMark>,
     pub(crate) last_timestamp: i64,
-    /// When this node last saw it write, in wall-clock milliseconds. Records may carry any time,
-    /// so what they carry says nothing about whether their producer is still there.
+    /// When this node last appended a batch of the producer, in wall-clock milliseconds. Record timestamps are
+    /// arbitrary, so they do not show whether the producer is still active.
     pub(crate) seen: i64,
     pub(crate) coordinator_epoch: i32,
     pub(crate) txn_first_offset: Option<Offset>,
-    /// The number of its last marker; see [`Producers::markers`].
+    /// The number of the producer's last marker; see [`Producers::markers`].
     last_marker: u64,
-    /// Its verification guards from before the marker with this number are invalid.
+    /// The producer's verification guards are invalid if they were taken before the marker with this number.
     guards_from: u64,
-    /// The offset of its last marker. A snapshot does not store it.
+    /// The offset of the producer's last marker. A snapshot does not store it.
     last_marker_offset: Option<Offset>,
 }
 
 /// One producer as DescribeProducers shows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ActiveProducer {
-    /// Its id.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its newest epoch.
+    /// The producer's latest epoch.
     pub epoch: ProducerEpoch,
-    /// The last sequence stored; `None` if it only wrote markers.
+    /// The last sequence stored; `None` if the producer has only markers.
     pub last_sequence: Option<Sequence>,
-    /// When it last wrote.
+    /// The timestamp of the producer's last batch.
     pub last_timestamp: Timestamp,
-    /// The epoch of the coordinator that wrote its last marker.
+    /// The epoch of the coordinator that wrote the producer's last marker.
     pub coordinator_epoch: Option<i32>,
-    /// Where its open transaction starts.
+    /// The first offset of the producer's open transaction.
     pub txn_first_offset: Option<Offset>,
 }
 
 /// How a batch relates to what its producer wrote before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Relation {
-    /// It follows.
+    /// The batch is next in sequence.
     Next,
-    /// It is already in the log.
+    /// The batch is already in the log.
     Duplicate(BatchMark),
 }
 
@@ -99,16 +100,17 @@ pub(crate) enum Relation {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Producers {
     by_id: OrdMap<ProducerId, Arc<Producer>>,
-    /// Its open transactions are exactly those of `by_id`.
+    /// Invariant: the open transactions here are exactly the open transactions in `by_id`.
     unstable: UnstableTransactions,
-    /// Numbers the markers in memory, for verification guards.
+    /// Counts the markers, so that each has a number that verification guards compare with. The count is kept only in
+    /// memory.
     markers: u64,
-    /// The number of the last marker whose producer's state is gone.
+    /// The highest marker number among the producers whose state was removed.
     last_forgotten_marker: u64,
-    /// No producer was last seen before this time, so that most checks for expiry read none. During a
-    /// check that holds only for those below `expiry_cursor`.
+    /// A lower bound of `seen` over all producers, which lets most expiry checks skip the scan. During a check, the
+    /// bound holds only for the producers below `expiry_cursor`.
     seen_min: i64,
-    /// Where the unfinished check for expiry continues.
+    /// The producer id at which an unfinished expiry check continues.
     expiry_cursor: Option<ProducerId>,
 }
 
@@ -152,7 +154,7 @@ impl Producers {
         Ok(Relation::Next)
     }
 
-    /// The state of a producer, unless it has written with a newer epoch.
+    /// Returns the state of a producer, or an error if the producer has already written with a newer epoch.
     fn check_epoch(
         &self,
         producer_id: ProducerId,
@@ -176,8 +178,8 @@ impl Producers {
         self.by_id.contains_key(&id)
     }
 
-    /// Notes a batch appended at `now`, and returns the transaction that it aborts. A follower's
-    /// batches are not checked first.
+    /// Updates the state for a batch appended at `now`, and returns the transaction that the batch aborts, if any. A
+    /// follower calls this without checking the batch first.
     pub(crate) fn note(
         &mut self,
         header: &Header,
@@ -229,7 +231,7 @@ impl Producers {
             if known.batches.len() == BATCHES_MAX {
                 known.batches.pop_front();
             }
-            // Most producers of a large state have written one batch.
+            // In a large producer state, most producers have written only one batch, so no spare capacity is allocated.
             known.batches.reserve_exact(1);
             known.batches.push_back(BatchMark {
                 first_sequence,
@@ -239,7 +241,8 @@ impl Producers {
                 timestamp: header.max_timestamp,
             });
         }
-        // Another replica may have removed the marker of a batch that compaction has emptied.
+        // A batch that compaction has emptied opens no transaction, because another replica may already have removed
+        // its marker.
         if header.is_transactional() && header.count > 0 && known.txn_first_offset.is_none() {
             known.txn_first_offset = Some(header.base_offset);
             self.unstable.begin(batch.id, header.base_offset);
@@ -247,20 +250,20 @@ impl Producers {
         None
     }
 
-    /// For a snapshot without times: no producer is silent before `time`.
+    /// Sets the last write time of every producer to `time`. Used for a snapshot that does not store those times.
     pub(crate) fn all_seen(&mut self, time: i64) {
         self.update(|_| true, |known| known.seen = time);
         self.seen_min = time;
     }
 
-    /// Corrects the times of a snapshot that lie in the future.
+    /// Lowers the last write times that lie in the future to `now`. Used after a snapshot is loaded.
     pub(crate) fn limit_seen(&mut self, now: i64) {
         self.update(|known| known.seen > now, |known| known.seen = now);
         self.seen_min = self.seen_min.min(now);
     }
 
-    /// One step in removing the producers that have been silent since `oldest` and have no open
-    /// transaction. Returns whether the check is complete.
+    /// Runs one step of removing the producers that have been idle since `oldest` and have no open transaction. Returns
+    /// whether the check is complete.
     pub(crate) fn expire(&mut self, oldest: i64) -> bool {
         let from = match self.expiry_cursor.take() {
             Some(cursor) => cursor,
@@ -309,7 +312,7 @@ impl Producers {
         }
     }
 
-    /// Takes the state of another history of the log, which invalidates every verification guard.
+    /// Replaces the state with the state of a different history of the log. This invalidates every verification guard.
     pub(crate) fn replace(&mut self, other: Self) {
         let markers = self.markers.max(other.markers) + 1;
         *self = Self {
@@ -319,8 +322,8 @@ impl Producers {
         };
     }
 
-    /// Takes the open transactions from a replay of the whole log. The rest stays where it may be
-    /// newer, because retention and compaction have removed batches.
+    /// Takes the open transactions from a replay of the whole log. The other state is kept where it may be newer than
+    /// the replay, because retention and compaction have removed batches.
     pub(crate) fn adopt_transactions(&mut self, replayed: Self) {
         let is_open = |known: &Producer| known.txn_first_offset.is_some();
         self.update(is_open, |known| known.txn_first_offset = None);
@@ -347,13 +350,14 @@ impl Producers {
         self.unstable.open().next().map(|(first, _)| first)
     }
 
-    /// Whether a transaction is open whose producer has been silent since `time`.
+    /// Whether an open transaction has a producer that has been idle since `time`.
     pub(crate) fn has_transaction_idle_since(&self, time: i64) -> bool {
         let mut open = self.unstable.open();
         open.any(|(_, id)| self.by_id.get(&id).is_some_and(|known| known.seen < time))
     }
 
-    /// Exclusive: every transaction below it has a marker below the high watermark.
+    /// Returns the last stable offset, which is exclusive: every transaction below it has a marker below the high
+    /// watermark.
     pub(crate) fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         self.unstable.last_stable_offset(high_watermark)
     }
@@ -363,8 +367,8 @@ impl Producers {
         self.unstable.release(high_watermark);
     }
 
-    /// The last batch of each producer, which compaction keeps. Without a batch that has a sequence,
-    /// as in `__consumer_offsets`, that is its last marker.
+    /// Returns the last batch of each producer, which compaction keeps. If a producer has no batch with a sequence, as
+    /// in `__consumer_offsets`, its last marker counts as its last batch.
     pub(crate) fn last_batches(&self) -> LastBatches {
         LastBatches::of(self)
     }

@@ -7,12 +7,12 @@ use std::ops::Range;
 
 use chronik_io::fs::File;
 
-/// How far a scan asks the kernel to read ahead. On a busy disk, each such range costs one wait.
+/// How far ahead of a scan the kernel reads. On a busy disk, each such range costs one wait.
 pub(crate) const READ_AHEAD_BYTES: u64 = 16 << 20;
-/// The least that is requested at a time.
+/// The smallest number of bytes that is requested at a time.
 const STEP: u64 = 128 << 10;
 
-/// Up to where one file was requested.
+/// The position up to which read-ahead was requested for one file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReadAhead {
     end: u64,

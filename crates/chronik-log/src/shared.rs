@@ -1,13 +1,15 @@
-//! What the logs of one data directory share with each other and with the manager's tasks.
+//! The state that the logs of one data directory share with each other and with the manager's tasks.
 //!
 //! Each task owns one part, through which the logs pass it work: `journal`, `housekeeper`, `bursts`, `cleaner`
 //! and `remover`. The parts hold logs without knowing their type `L`, so that imports point from
 //! the log to this module only.
 //!
-//! - `descriptors`: the limit of open files. - `integrity`: corrupt logs and scrub requests.
+//! - `descriptors`: the limit of open files.
+//! - `integrity`: corrupt logs and scrub requests.
 //! - `regions`: zero-copy reads in flight.
 //! - `producer_memory`: the memory of all producer state.
-//! - `tail_cache`: the latest small batches. - `backoff`: pauses of background writes.
+//! - `tail_cache`: the latest small batches.
+//! - `backoff`: pauses of background writes.
 
 pub(crate) mod backoff;
 
@@ -45,7 +47,7 @@ pub(crate) struct SharedState<L> {
     pub(crate) env: Env,
     pub(crate) options: LogManagerOptions,
     pub(crate) layout: Layout,
-    /// As it is now; `options` has what it was at the start.
+    /// The current maintenance settings; `options` has their values at startup.
     upkeep: watch::Sender<MaintenanceOptions>,
     pub(crate) journal: Journal<L>,
     pub(crate) housekeeper: HousekeeperState<L>,
@@ -60,7 +62,7 @@ pub(crate) struct SharedState<L> {
     pub(crate) stats: Counters,
     /// Bytes appended to all logs since the start.
     pub(crate) appended: AtomicU64,
-    /// Nothing is appended any more.
+    /// Set when the manager closes, after which nothing is appended.
     pub(crate) is_closing: AtomicBool,
 }
 
@@ -91,24 +93,24 @@ impl<L> SharedState<L> {
         }
     }
 
-    /// Whether enough was journaled for a checkpoint.
+    /// Whether enough bytes were journaled to start a checkpoint.
     pub(crate) fn is_checkpoint_due(&self) -> bool {
         self.housekeeper.since_checkpoint() >= self.options.checkpoint_bytes
             && !self.bursts.is_deferring()
     }
 
-    /// The settings that can change while the logs are open, as they are now.
+    /// Returns the current values of the settings that can change while the logs are open.
     pub(crate) fn upkeep(&self) -> MaintenanceOptions {
         *self.upkeep.borrow()
     }
 
-    /// Notified of each change from now on.
+    /// Returns a receiver that is notified of each later change of the maintenance settings.
     pub(crate) fn maintenance_changes(&self) -> watch::Receiver<MaintenanceOptions> {
         self.upkeep.subscribe()
     }
 
     pub(crate) fn set_maintenance(&self, upkeep: MaintenanceOptions) {
-        // First, so that a compaction that is notified of the change finds the new rate.
+        // The rate is set first, so that a compaction that is notified of the change finds the new rate.
         (self.cleaner.bandwidth.lock()).set_rate(upkeep.cleaner_bytes_per_second);
         let changed = self
             .upkeep

@@ -1,4 +1,5 @@
-//! Counters of journal, checkpoint and cleaner. Absent: names and labels of metrics, which the server gives.
+//! The counters of the journal, the checkpoints and the cleaner. Absent: the names and labels of the metrics, which the
+//! server defines.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,16 +11,16 @@ pub const SYNC_MICROS_BOUNDS: [u64; 12] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 1_000_000,
 ];
 
-/// What is counted while running.
+/// The counters that the logs and tasks update while they run.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     windows: AtomicU64,
     records: AtomicU64,
     journal_bytes: AtomicU64,
     sync_micros: AtomicU64,
-    /// When the commit under way began, in nanoseconds; 0 if there is none.
+    /// When the journal commit in progress began, in nanoseconds; 0 if there is none.
     commit_began: AtomicU64,
-    /// The same for the sync of segments that large appends wait for.
+    /// When the segment sync that large appends wait for began, in nanoseconds; 0 if there is none.
     bypass_began: AtomicU64,
     sync_buckets: [AtomicU64; SYNC_MICROS_BOUNDS.len() + 1],
     pub(crate) bypassed_bytes: AtomicU64,
@@ -35,51 +36,50 @@ pub(crate) struct Counters {
     pub(crate) cleaner_last_ms: AtomicU64,
 }
 
-/// Counters since the start, and what is in use now.
+/// The counters since the start, and the current usage.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LogStats {
     /// Commits of the journal, each with one sync.
     pub windows: u64,
-    /// Operations in them.
+    /// Operations in the journal's commits.
     pub records: u64,
     /// Bytes written to the journal.
     pub journal_bytes: u64,
-    /// Bytes of large appends that were synced in their segments instead.
+    /// Bytes of large appends that were synced in their segments instead of the journal.
     pub bypassed_bytes: u64,
     /// Bursts for which the writeback of segments was deferred.
     pub bursts: u64,
     /// Microseconds spent in commits.
     pub sync_micros: u64,
-    /// Commits per bucket of [`SYNC_MICROS_BOUNDS`], and a last one for the rest.
+    /// Commits per bucket of [`SYNC_MICROS_BOUNDS`], with a last bucket for slower commits.
     pub sync_buckets: Vec<u64>,
     /// Times the journal had to wait for a checkpoint to free a file.
     pub journal_waits: u64,
     /// Finished checkpoints.
     pub checkpoints: u64,
-    /// Files they synced.
+    /// Files that checkpoints synced.
     pub checkpoint_syncs: u64,
-    /// Journal files used again.
+    /// Journal files that were reused.
     pub files_recycled: u64,
-    /// Compactions of a log that ended well.
+    /// Compactions that succeeded.
     pub cleaner_runs: u64,
-    /// Bytes they read, in all their passes.
+    /// Bytes that compactions read, in all their passes.
     pub cleaner_read_bytes: u64,
-    /// Bytes they wrote.
+    /// Bytes that compactions wrote.
     pub cleaner_written_bytes: u64,
-    /// Records they dropped.
+    /// Records that compactions dropped.
     pub cleaner_records_dropped: u64,
-    /// Milliseconds that the last one took.
+    /// The duration of the last compaction, in milliseconds.
     pub cleaner_last_ms: u64,
-    /// Logs that are not compacted any more, because a segment was found damaged, and what is wrong
-    /// with it.
+    /// Logs that are no longer compacted because a segment is corrupt, each with a description of the corruption.
     pub cleaner_uncleanable: Vec<(TopicPartition, String)>,
-    /// Dirty bytes in percent of the dirtiest compacted log.
+    /// The highest percentage of dirty bytes in any compacted log.
     pub cleaner_dirty_percent_max: u64,
     /// Journaled bytes since the last checkpoint began.
     pub checkpoint_lag_bytes: u64,
     /// Bytes waiting for the journal.
     pub pending_bytes: u64,
-    /// Journal files with operations that may be needed.
+    /// Journal files with operations that recovery may still need.
     pub journal_files_live: usize,
     /// Journal files ready for use.
     pub journal_files_free: usize,
@@ -87,24 +87,24 @@ pub struct LogStats {
     pub journal_files_bytes: u64,
     /// Bytes appended to all logs.
     pub appended_bytes: u64,
-    /// Logs with something a checkpoint must do.
+    /// Logs that need a checkpoint.
     pub dirty_logs: usize,
 }
 
 impl Counters {
-    /// A commit of the journal begins; [`Self::window`] is its end.
+    /// Records the start of a journal commit; [`Self::end_commit`] records its end.
     pub(crate) fn begin_window(&self, now: Instant) {
         let began = now.as_nanos().max(1);
         self.commit_began.store(began, Ordering::Relaxed);
     }
 
-    /// A sync of segments for large appends begins at this time, or has ended.
+    /// Records the start of a segment sync for large appends, or its end if `now` is `None`.
     pub(crate) fn set_bypass_began(&self, now: Option<Instant>) {
         let began = now.map_or(0, |now| now.as_nanos().max(1));
         self.bypass_began.store(began, Ordering::Relaxed);
     }
 
-    /// When the oldest commit under way began, in the journal or in segments.
+    /// When the oldest commit in progress began, in the journal or in segments.
     pub(crate) fn window_began(&self) -> Option<Instant> {
         let both = [&self.commit_began, &self.bypass_began].map(|at| at.load(Ordering::Relaxed));
         let oldest = both.into_iter().filter(|began| *began > 0).min();

@@ -28,13 +28,14 @@ pub struct ControlRecord {
 }
 
 impl ControlRecord {
-    /// The record of a whole batch. `None` unless it is a marker that still has its record.
+    /// Parses the control record of a whole batch. Returns `None` unless the batch is a marker that still has its
+    /// record.
     #[must_use]
     pub fn of_batch(batch: &[u8]) -> Option<Self> {
         Self::parse(&Header::parse(batch)?, &batch[HEADER_BYTES..])
     }
 
-    /// The same for a header and the bytes after it.
+    /// Like [`Self::of_batch`], for a parsed header and the bytes after it.
     pub(crate) fn parse(header: &Header, records: &[u8]) -> Option<Self> {
         if !header.is_control() {
             return None;
@@ -57,7 +58,7 @@ impl ControlRecord {
     }
 }
 
-/// A key or value: its length, then its bytes.
+/// Reads a key or value: its length, then its bytes.
 fn field<'a>(bytes: &'a [u8], at: &mut usize) -> Option<&'a [u8]> {
     let len = usize::try_from(varint(bytes, at)?).ok()?;
     let field = bytes.get(*at..at.checked_add(len)?)?;
@@ -65,7 +66,7 @@ fn field<'a>(bytes: &'a [u8], at: &mut usize) -> Option<&'a [u8]> {
     Some(field)
 }
 
-/// A zigzag varint of at most ten bytes.
+/// Reads a zigzag varint of at most ten bytes.
 fn varint(bytes: &[u8], at: &mut usize) -> Option<i64> {
     let mut value: u64 = 0;
     for shift in (0..70).step_by(7) {

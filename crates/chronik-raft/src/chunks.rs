@@ -1,15 +1,15 @@
-//! A snapshot on its way to a member: in chunks, each sent when the one before it is answered. A large
-//! image then holds up no other message, and a slow link only takes longer.
+//! The transfer of a snapshot to a member in chunks. Each chunk is sent after the response to the previous one, so a
+//! large image delays no other message, and a slow link only makes the transfer take longer.
 //!
 //! ```text
-//! chunk:  vote, meta, length of the image u64, CRC-32C of the image u32, offset u64, content
-//! answer: version u8, the receiver's vote if nothing more is to be sent
+//! chunk:    vote, meta, length of the image u64, CRC-32C of the image u32, offset u64, content
+//! response: version u8, the receiver's vote if nothing more is to be sent
 //! ```
-//! Every chunk says which snapshot it is a part of. One that does not go on where the last one ended
-//! is refused, and its sender begins anew at offset 0: a connection broke, or two leaders send at the
-//! same time, of which the one with the earlier term takes nobody's place.
-//! Keeps I14: an image has a greatest length, and takes memory as it comes.
-//! Absent: the way to the disk, which begins when the image is whole.
+//! Every chunk identifies its snapshot. A chunk that does not start where the previous one ended is rejected, and
+//! its sender starts again at offset 0. This happens when a connection broke, or when two leaders send at the same
+//! time. A leader with an earlier term cannot displace the transfer of a leader with a later term.
+//! Maintains I14: the length of an image is limited, and memory is allocated only as chunks arrive.
+//! Absent: writing to disk, which begins once the image is complete.
 
 use bytes::Bytes;
 use chronik_types::codec::{DecodeError, Reader, Writer};
@@ -20,13 +20,13 @@ use crate::rpc;
 use crate::types::{SnapshotMeta, Vote};
 use crate::wire;
 
-/// The longest image, in bytes.
+/// The maximum size of an image, in bytes.
 const IMAGE_BYTES_MAX: u64 = 256 << 20;
 
-/// Which snapshot a chunk is a part of.
+/// Identifies the snapshot that a chunk belongs to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Head {
-    /// Of the leader that sends it.
+    /// The vote of the leader that sends the snapshot.
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,
     image_len: u64,
@@ -43,7 +43,7 @@ impl Head {
         }
     }
 
-    /// A chunk's bytes.
+    /// Encodes the chunk that starts at `offset`.
     pub(crate) fn encode(&self, offset: u64, content: &[u8]) -> Vec<u8> {
         let mut w = Writer::default();
         wire::write_vote(&mut w, &self.vote);
@@ -81,8 +81,8 @@ impl<'a> Chunk<'a> {
     }
 }
 
-/// What the receiver says to a chunk; with a vote the snapshot is installed, or not wanted from this
-/// leader.
+/// Encodes the response to a chunk. A vote in it means that the snapshot is installed, or that the receiver does not
+/// accept it from this leader.
 pub(crate) fn encode_answer(vote: Option<&Vote>) -> Bytes {
     let mut w = Writer::default();
     w.u8(rpc::VERSION);
@@ -97,12 +97,12 @@ pub(crate) fn decode_answer(body: &[u8]) -> Result<Option<Vote>, DecodeError> {
     Ok(vote)
 }
 
-/// What has come of a snapshot; of one at a time.
+/// The chunks received so far of a snapshot. Only one snapshot is received at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Assembly(Option<(Head, Vec<u8>)>);
 
 impl Assembly {
-    /// Takes the next chunk; with the last one the image is whole.
+    /// Adds the next chunk. Returns the complete image after the last chunk.
     pub(crate) fn take(&mut self, chunk: &Chunk<'_>) -> Result<Option<Bytes>, RpcError> {
         let Chunk {
             head,
@@ -145,7 +145,7 @@ impl Assembly {
         }
     }
 
-    /// Forgets what has come: nobody will send the rest.
+    /// Discards the received chunks, when the rest of the snapshot will not be sent.
     pub(crate) fn clear(&mut self) {
         self.0 = None;
     }
@@ -169,7 +169,7 @@ mod tests {
         Head::new(Vote::from_leader_id(leader, true), meta, image)
     }
 
-    /// Sends a part of the image, through its bytes.
+    /// Encodes a part of the image as a chunk, decodes it, and passes it to the assembly.
     fn send(
         to: &mut Assembly,
         head: &Head,
@@ -198,12 +198,12 @@ mod tests {
         let (mut assembly, first) = (Assembly::default(), head(2, 7, IMAGE));
         assert!(is_out_of_place(&send(&mut assembly, &first, 9..18)));
         assert_eq!(send(&mut assembly, &first, 0..9), Ok(None));
-        // A chunk was lost, came twice, or is of another snapshot.
+        // A chunk was lost, was sent twice, or belongs to another snapshot.
         assert!(is_out_of_place(&send(&mut assembly, &first, 10..18)));
         assert!(is_out_of_place(&send(&mut assembly, &first, 8..18)));
         let second = head(2, 8, IMAGE);
         assert!(is_out_of_place(&send(&mut assembly, &second, 9..18)));
-        // Whoever begins takes the place.
+        // A chunk at offset 0 replaces the transfer in progress.
         assert_eq!(send(&mut assembly, &second, 0..9), Ok(None));
         assert!(is_out_of_place(&send(&mut assembly, &first, 9..18)));
         let whole = send(&mut assembly, &second, 9..IMAGE.len());

@@ -1,4 +1,4 @@
-//! What can fail, with its facts.
+//! The errors of this crate, with their details.
 
 use std::fmt;
 use std::io;
@@ -15,30 +15,30 @@ use crate::types::Member;
 pub enum RaftStartError {
     /// The directory cannot be read or written.
     Io {
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
-        /// Where.
+        /// The affected file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The error from the operating system.
         error: io::Error,
     },
-    /// Bytes before the end of the log are not what was written.
+    /// The log is corrupt before its end: the bytes differ from those that were written.
     Damaged {
-        /// Where.
+        /// The corrupt file or directory.
         path: PathBuf,
-        /// At which byte.
+        /// The byte position of the corruption.
         offset: u64,
-        /// What is wrong.
+        /// A description of the corruption.
         why: String,
     },
-    /// Something newer, or something that cannot be, is in the log or a snapshot.
+    /// The log or a snapshot contains a newer format, or a value that is invalid.
     Unreadable {
-        /// Where.
+        /// The file that cannot be decoded.
         path: PathBuf,
-        /// What.
+        /// The decoding error.
         error: DecodeError,
     },
-    /// openraft refused what it found.
+    /// openraft rejected the stored state.
     Refused(String),
 }
 
@@ -73,21 +73,22 @@ impl fmt::Display for RaftStartError {
 
 impl std::error::Error for RaftStartError {}
 
-/// Why a proposal has no result.
+/// Why a proposal failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProposeError {
-    /// It was applied as a no-op: another decision came between (I15).
+    /// The entry was applied as a no-op, because another decision was committed first (I15).
     Conflict,
-    /// This node does not lead in that term any more. The outcome is unknown.
+    /// This node is no longer the leader of the proposal's term. The outcome is unknown.
     NotLeader {
-        /// Who does, if that is known.
+        /// The current leader, if it is known.
         leader: Option<Member>,
     },
-    /// It was not appended: no majority has answered this leader within its lease, or it is handing over.
+    /// The entry was not appended, because no majority has responded to this leader within its lease, or because the
+    /// leader is transferring its leadership.
     Refused,
-    /// It is larger than an entry may be.
+    /// The entry exceeds the maximum size.
     TooLarge(EntryTooLarge),
-    /// A step does not finish. The outcome is unknown.
+    /// A step of the proposal timed out. The outcome is unknown.
     Stalled {
         /// `persist`, `commit`, `apply` or `answer`.
         step: &'static str,
@@ -114,10 +115,10 @@ impl fmt::Display for ProposeError {
 
 impl std::error::Error for ProposeError {}
 
-/// Why a read barrier was not passed.
+/// Why a read barrier failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReadBarrierError {
-    /// This node does not lead, or cannot prove it.
+    /// This node is not the leader, or no majority confirmed its leadership.
     NotLeader,
     /// The node is stopping.
     Stopped,
@@ -136,16 +137,16 @@ impl fmt::Display for ReadBarrierError {
 
 impl std::error::Error for ReadBarrierError {}
 
-/// Why a message was not answered.
+/// Why a request from another member was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RpcError {
-    /// It is for another cluster, node or directory.
+    /// The request is addressed to another cluster, node or directory.
     Misdirected(String),
-    /// Its bytes make no sense.
+    /// The request cannot be decoded.
     Malformed(DecodeError),
-    /// A chunk of a snapshot that is not the next one, for this reason: its sender begins anew.
+    /// A snapshot chunk is not the expected one, for the given reason. Its sender starts the transfer again.
     OutOfPlace(&'static str),
-    /// Its sender lacks committed entries, or has others in their place.
+    /// The sender's log lacks committed entries, or has different entries at their indexes.
     OtherHistory,
     /// The node is stopping.
     Stopped,
@@ -165,7 +166,7 @@ impl fmt::Display for RpcError {
 
 impl std::error::Error for RpcError {}
 
-/// Whether a file operation lacked disk space or a descriptor, and may succeed later.
+/// Whether a file operation failed for lack of disk space or file descriptors, so that it may succeed later.
 pub(crate) fn is_transient(error: &std::io::Error) -> bool {
     chronik_io::is_out_of_space(error) || chronik_io::is_too_many_open_files(error)
 }

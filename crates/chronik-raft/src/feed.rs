@@ -1,7 +1,7 @@
 //! Images for readers and deltas for publishers.
 //!
-//! A subscriber gets every change, in order and at its own pace: changes that it has not taken yet
-//! are merged into one, so a slow one costs one delta of memory and loses nothing (I4).
+//! A subscriber gets every change, in order and at its own pace. Changes that it has not taken yet are merged, so a
+//! slow subscriber costs the memory of one delta and misses nothing (I4).
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use chronik_controller::{MetadataDelta, MetadataImage};
 use chronik_io::sync::Mutex;
 use tokio::sync::{Notify, watch};
 
-/// A step from one image to a later one.
+/// An update from one image to a later one.
 #[derive(Clone, Debug)]
 pub struct MetadataUpdate {
-    /// The image that the subscriber had.
+    /// The image that the subscriber had before this update.
     pub before: Arc<MetadataImage>,
-    /// The image it has now. Its `applied` is the index of the step.
+    /// The new image. Its `applied` is the log index of this update.
     pub image: Arc<MetadataImage>,
-    /// What changed in between.
+    /// The changes between the two images.
     pub delta: MetadataDelta,
 }
 
@@ -26,17 +26,17 @@ struct Pending {
     wake: Notify,
 }
 
-/// A subscriber's end.
+/// A subscriber's end of the feed.
 #[derive(Debug)]
 pub struct MetadataFeed {
     pending: Arc<Pending>,
-    /// Keeps knowing whether the state machine is still there.
+    /// Used only to detect that the state machine has been dropped.
     alive: watch::Receiver<Arc<MetadataImage>>,
 }
 
 impl MetadataFeed {
-    /// The next change; `None` when there will be no more. The first one comes at once and leads
-    /// from the empty image to the newest. Dropping the future loses nothing.
+    /// Waits for the next update, or returns `None` if there will be no more. The first update is available at once,
+    /// and leads from the empty image to the latest one. Dropping the future loses no update.
     pub async fn next(&mut self) -> Option<MetadataUpdate> {
         loop {
             let taken = self.pending.update.lock().take();
@@ -55,14 +55,14 @@ impl MetadataFeed {
     }
 }
 
-/// The state machine's end.
+/// The state machine's end of the feed.
 #[derive(Debug)]
 pub(crate) struct Publisher {
     image: watch::Sender<Arc<MetadataImage>>,
     subscribers: Arc<Subscribers>,
 }
 
-/// Who gets changes.
+/// The subscribers that receive updates.
 #[derive(Debug)]
 pub(crate) struct Subscribers {
     list: Mutex<Vec<std::sync::Weak<Pending>>>,
@@ -86,7 +86,7 @@ impl Publisher {
         self.subscribers.clone()
     }
 
-    /// Makes `image` the newest. `delta` leads to it from the one before.
+    /// Publishes `image` as the latest image. `delta` is its difference from the previous one.
     pub(crate) fn publish(&self, image: Arc<MetadataImage>, delta: &MetadataDelta) {
         let mut list = self.subscribers.list.lock();
         let before = self.image.borrow().clone();
@@ -116,7 +116,7 @@ impl Publisher {
 }
 
 impl Subscribers {
-    /// A new subscriber. `image` is a receiver of the same publisher.
+    /// Adds a subscriber. `image` must be a receiver of the same publisher.
     pub(crate) fn subscribe(&self, image: &watch::Receiver<Arc<MetadataImage>>) -> MetadataFeed {
         let mut list = self.list.lock();
         let before = Arc::new(MetadataImage::default());

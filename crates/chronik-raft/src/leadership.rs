@@ -1,14 +1,14 @@
-//! Who leads the metadata log, as this node knows it.
+//! The leader of the metadata log, as known to this node.
 
 use crate::types::Member;
 
 /// A term and its leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Leadership {
-    /// The newest term this node has heard of.
+    /// The latest term that this node has seen.
     pub term: u64,
-    /// Who leads in it, if that is known.
+    /// The leader of that term, if it is known.
     pub leader: Option<Member>,
-    /// Whether it is this node.
+    /// Whether this node is the leader.
     pub is_local: bool,
 }

@@ -1,10 +1,10 @@
 //! The metadata log: openraft behind one small interface.
 //!
-//! [`RaftNode`] keeps the log on disk, elects, replicates and folds committed entries into the
-//! [`chronik_controller::MetadataImage`] that everybody reads. Keeps I4 (images are prefixes of one
-//! history, and nothing uncommitted is ever in one) and carries I15 (the fence is in the fold).
-//! No type of openraft's is in the interface.
-//! Absent: decisions, sockets (a [`Transport`] is handed in), and who may join.
+//! [`RaftNode`] stores the log on disk, runs elections, replicates entries, and applies committed entries to the
+//! [`chronik_controller::MetadataImage`] that the rest of the node reads. Maintains I4 (each image is a prefix of one
+//! history, and contains nothing uncommitted) and supports I15 (the fence is checked when an entry is applied). The
+//! interface exposes no type of openraft. Absent: the controller's decisions, sockets (the caller provides a
+//! [`Transport`]), and the rules for which nodes may join.
 
 mod chunks;
 mod error;

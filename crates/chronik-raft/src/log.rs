@@ -5,12 +5,13 @@
 //! [LogStore] ─ memory (all entries since the last snapshot) ◄─ readers
 //!     └─ commands ─► [writer task] ─ one batch, one sync ─► segment files
 //! ```
-//! One writer serialises everything, so the files tell one history and a crash cuts it at one
-//! place. Truncation and purging are records too: nothing written is ever changed. A truncation is
-//! written with what takes the place of the void entries.
-//! Keeps I13: a torn last batch is cut off, because it was never acknowledged; anything damaged before
-//! a later batch is corruption and is reported.
-//! Entries stay in memory because a snapshot is made every 20 MiB: no reader ever touches the disk.
+//! One writer serialises all writes, so the files contain one history, and a crash cuts it at a single point.
+//! Truncations and purges are records too, so written bytes never change. A truncation is written together with the
+//! entries that replace the truncated ones.
+//! Maintains I13: a torn last batch is cut off, because it was never acknowledged. Damage that a later batch follows
+//! is corruption, and is reported.
+//! All entries stay in memory, which is possible because a snapshot is taken every 20 MiB. So readers never access
+//! the disk.
 
 mod frame;
 mod memory;

@@ -1,10 +1,10 @@
-//! openraft's side of the network: messages out, answers in, over a [`Transport`].
+//! openraft's network interface: sends requests and receives responses over a [`Transport`].
 //!
-//! Pre-vote, leadership transfer and pipelined appends are implemented; openraft's defaults would
-//! grant every pre-vote. Votes and appends with entries get a long timeout, because they wait for a sync. With
-//! openraft's, a slow disk would get the same megabytes again, and a new term before it has stored its vote in the last.
-//! A member whose response lacks entries that it has acknowledged runs on a stale copy of its data
-//! directory. This node treats it as unreachable, and sends it a `Forgotten` request. Responses on
+//! Pre-vote, leadership transfer and pipelined appends are implemented; openraft's defaults would grant every pre-vote.
+//! Votes and appends with entries get a long timeout, because they wait for a sync. With openraft's timeout, a member
+//! with a slow disk would be sent the same megabytes again, and would get a new term before it has stored its vote for
+//! the previous one. If a member's response shows that it lacks entries that it has acknowledged, it runs on a stale
+//! copy of its data directory. This node treats it as unreachable, and sends it a `LostEntries` request. Responses on
 //! different connections can be reordered, so only acknowledgements from before the request count.
 
 use std::collections::BTreeMap;
@@ -39,46 +39,48 @@ use crate::snapshots::SnapshotBytes;
 use crate::transport::{RpcClass, Transport, TransportError};
 use crate::types::{Address, LogId, Member, TypeConfig, Vote};
 
-/// Between two attempts to reach a member that does not answer.
+/// The pause between two attempts to reach a member that does not respond.
 const RETRY: Duration = Duration::from_millis(50);
-/// How many appends to one member may be on their way.
+/// The maximum number of appends in flight to one member.
 const APPENDS_IN_FLIGHT: usize = 4;
 
 type MetadataSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotBytes>;
 
-/// Makes connections.
+/// Creates the connections to other members.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
     pub(crate) me: Member,
-    /// Known once the cluster is formed.
+    /// The cluster id, which is known once the cluster is formed.
     pub(crate) cluster_id: Arc<Mutex<Option<ClusterId>>>,
     pub(crate) timing: RaftTiming,
     pub(crate) log: Arc<Progress>,
     pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) acknowledged: Arc<Mutex<BTreeMap<Member, Acknowledged>>>,
-    /// Set while this node leads and no majority responds (`node/unanswered.rs`).
+    /// Set while this node is the leader and no majority responds (`node/unanswered.rs`).
     pub(crate) unanswered: Arc<Mutex<Option<Reachability>>>,
 }
 
-/// What a member has acknowledged and cannot have lost.
+/// The entries that a member has acknowledged and must still have.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Acknowledged {
-    /// It is committed, so that nobody can undo it.
+    /// The last acknowledged entry that is committed, which no leader can truncate.
     committed: Option<LogId>,
-    /// To this leader, which does not undo it, also if it is not committed yet.
+    /// The last entry that was acknowledged to the leader with this vote. That leader never truncates the entry, even
+    /// if it is not committed yet.
     by_leader: Option<(Vote, LogId)>,
 }
 
 impl Acknowledged {
-    /// The last entry that a leader of this vote can count on; any leader without one.
+    /// Returns the last entry that the leader with this vote can expect the member to have. With `None`, returns the
+    /// last entry that any leader can expect.
     fn last(&self, leader: Option<Vote>) -> Option<LogId> {
         let by_leader = self.by_leader.filter(|(vote, _)| Some(*vote) == leader);
         self.committed.max(by_leader.map(|(_, last)| last))
     }
 }
 
-/// One member over one class of connection.
+/// The connection to one member on one channel ([`RpcClass`]).
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     network: Network,
@@ -88,7 +90,7 @@ pub(crate) struct Peer {
 }
 
 impl Network {
-    /// Whether a member answers at all, if later than a heartbeat may.
+    /// Whether a member responds at all, even if later than the heartbeat timeout.
     pub(crate) async fn is_there(&self, to: Member, address: &Address) -> bool {
         let (class, nothing) = (RpcClass::Heartbeat, rpc::encode_forgotten(None));
         let peer = self.peer(to, address, class);
@@ -101,7 +103,7 @@ impl Network {
         asked.await.is_ok()
     }
 
-    /// A member's history, and whether it leads a majority.
+    /// Requests a member's history, and whether that member leads a majority.
     pub(crate) async fn history_of(
         &self,
         to: Member,
@@ -145,7 +147,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Peer {
-    /// Sends at once; the future waits for the answer.
+    /// Sends the request at once; the future waits for the response.
     fn call(
         &self,
         class: RpcClass,
@@ -158,7 +160,7 @@ impl Peer {
             from: self.network.me,
             to: self.to,
         };
-        // A heartbeat changes no log, and stays small.
+        // A heartbeat carries no history, because it changes no log and should stay small.
         let is_heartbeat = (class, kind) == (RpcClass::Heartbeat, RpcKind::Append);
         let history = self
             .network
@@ -253,7 +255,8 @@ impl Peer {
         acknowledged.get(&self.to)?.last(leader)
     }
 
-    /// Checks a response that lacks an entry. `before` is what was acknowledged when the request was sent.
+    /// Checks a response in which the member reports that it lacks an entry. `before` is the last entry that it had
+    /// acknowledged when the request was sent.
     async fn check_lacking(
         &self,
         leader: Vote,
@@ -286,14 +289,15 @@ impl Peer {
             Some(had) if before.as_ref().is_some_and(&contradicts) => {
                 Err(self.forgotten(had).await)
             }
-            // openraft must not see it either: it would take it for a log that went back.
+            // The response is only outdated. It is still hidden from openraft, which would conclude that the member's
+            // log has lost entries.
             Some(_) => Err(RPCError::Network(NetworkError::from_string(
                 "a later acknowledgement has overtaken the response",
             ))),
         }
     }
 
-    /// Tells a member what it had, and treats it as unreachable.
+    /// Sends a member the last entry that it had acknowledged, and treats the member as unreachable.
     async fn forgotten(&self, had: LogId) -> RPCError<TypeConfig> {
         let to = self.to;
         tracing::error!(event = "member_lost_entries", member = %to, "a quorum member lost metadata log entries that it had acknowledged; its data directory is a stale copy, and it is treated as unreachable");
@@ -303,7 +307,7 @@ impl Peer {
             &rpc::encode_forgotten(Some(&had)),
             self.network.timing.election_max,
         );
-        // Its process ends over it, without an answer.
+        // The member's process exits on this request, without responding.
         let _ = told.await;
         unreachable(&TransportError::Unreachable(format!(
             "{to} runs on a stale copy of its data directory"
@@ -323,8 +327,8 @@ impl Peer {
         Ok(response)
     }
 
-    /// Sends chunk after chunk, each once the one before it has come. The last one is answered when
-    /// the snapshot is installed.
+    /// Sends the chunks one at a time, each after the response to the previous one. The response to the last chunk
+    /// arrives once the snapshot is installed.
     async fn send_snapshot(
         &self,
         vote: Vote,
@@ -387,7 +391,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
         let peer = self.clone();
-        // Sent here, in order; several answers are waited for at a time.
+        // The requests are sent here, in order, and several responses are awaited at a time.
         let answers = input
             .map(move |request| peer.append(&request))
             .buffered(APPENDS_IN_FLIGHT);
@@ -413,8 +417,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // openraft's election timeout runs while it stores a vote. On a slow disk it has expired by the end, and this
-        // node would depose the candidate that it has just voted for.
+        // openraft's election timer keeps running while it stores a vote. On a slow disk the timer has expired by the
+        // time the vote is stored, and this node would depose the candidate that it has just voted for.
         let stored_at = *self.network.log.vote_stored_at.lock();
         if stored_at.is_some_and(|at| at.elapsed() < self.network.timing.election_min / 2) {
             return Err(RPCError::Network(NetworkError::from_string(
@@ -440,7 +444,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         }
     }
 
-    /// A member that comes back is told everything at once; nobody else is disturbed by trying.
+    /// Retries at a short, constant interval, so that a returning member catches up at once. The retries do not affect
+    /// other members.
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(RETRY)))
     }
@@ -493,7 +498,7 @@ mod tests {
         network.peer(Member::from(2), &Address::default(), class)
     }
 
-    /// Notes what is sent, and answers nothing of use.
+    /// A transport that records the requests, and fails each of them.
     #[derive(Debug, Default)]
     struct Ear(Mutex<Vec<RpcKind>>);
 
@@ -525,7 +530,7 @@ mod tests {
                 .await
                 .is_ok()
         );
-        // Another leader may undo what was not committed.
+        // A later leader may have truncated the entries that were not committed.
         assert!(
             peer.check_lacking(later, entry(6), peer.acknowledged(Some(later)))
                 .await
@@ -546,7 +551,7 @@ mod tests {
         assert_eq!(*ear.0.lock(), [RpcKind::Forgotten; 3]);
     }
 
-    /// Notes what is sent, and responds late, as a member with an empty log.
+    /// A transport that records the requests, and responds late, as a member with an empty log.
     #[derive(Debug, Default)]
     struct Slow(Mutex<Vec<RpcKind>>);
 
@@ -596,7 +601,7 @@ mod tests {
         assert!(appended.is_err() && voted.is_err());
         assert_eq!(*slow.0.lock(), [RpcKind::Append, RpcKind::Vote]);
 
-        // The same response to a request that follows the acknowledgement is a loss.
+        // The same response to a request that was sent after the acknowledgement means that entries were lost.
         assert!(peer.append(&heartbeat).await.is_err());
         assert_eq!(slow.0.lock().last(), Some(&RpcKind::Forgotten));
     }

@@ -1,7 +1,7 @@
 //! The handle to this node's member of the metadata quorum.
 //!
 //! ```text
-//! propose ─► persist (here) ─► replicate ─► commit (quorum) ─► apply (fold) ─► answer
+//! propose ─► persist (here) ─► replicate ─► commit (quorum) ─► apply (to the image) ─► answer
 //! ```
 //! Each step is a trace event of target `chronik::metadata` with the entry's index, and a step that times out is named
 //! in the error. If openraft's core stops, the process exits, because its metrics would keep reporting "Leader". All of
@@ -61,9 +61,9 @@ type Raft = openraft::Raft<TypeConfig, StateMachine>;
 /// A proposal that was applied.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    /// Where it is in the log.
+    /// The entry's index in the log.
     pub index: LogIndex,
-    /// The image right after it.
+    /// The image right after the entry was applied.
     pub image: Arc<MetadataImage>,
 }
 
@@ -72,15 +72,15 @@ pub struct Applied {
 pub struct MemberProgress {
     /// The member.
     pub member: Member,
-    /// Its address when it joined.
+    /// The member's address when it joined.
     pub address: Address,
-    /// Whether it votes.
+    /// Whether the member is a voter.
     pub voter: bool,
-    /// The last entry it is known to have; only the leader knows.
+    /// The last entry that the member is known to have. Set only on the leader.
     pub matched: Option<LogIndex>,
-    /// How long ago it last answered; only the leader knows.
+    /// The time since the member last responded. Set only on the leader.
     pub heard_ago: Option<Duration>,
-    /// The time since it was last caught up; only the leader knows.
+    /// The time since the member was last caught up. Set only on the leader.
     pub caught_up_ago: Option<Duration>,
 }
 
@@ -93,14 +93,15 @@ pub struct QuorumState {
     pub last_log: Option<LogIndex>,
     /// The last entry that this node has and knows to be committed.
     pub committed: Option<LogIndex>,
-    /// Whether that is an entry of the current term. Until then, an earlier leader may have committed more.
+    /// Whether the last committed entry is from the current term. Until it is, an earlier leader may have committed
+    /// more entries.
     pub has_committed_in_term: bool,
-    /// The last entry that the leader said is committed; this node may not have it yet.
+    /// The last entry that the leader reported as committed; this node may not have it yet.
     pub committed_by_leader: Option<LogIndex>,
     /// The time since the last message from the leader, or on the leader since a majority responded. `None` if there
     /// was no contact.
     pub contact_ago: Option<Duration>,
-    /// The last entry folded into the image.
+    /// The last entry applied to the image.
     pub applied: Option<LogIndex>,
     /// The last entry in the newest snapshot.
     pub snapshot: Option<LogIndex>,
@@ -118,7 +119,7 @@ impl QuorumState {
     }
 }
 
-/// A node. Cheap to clone. Its futures are boxed, so that only this crate compiles openraft.
+/// A Raft node. Cheap to clone. Its futures are boxed, so that only this crate compiles openraft.
 #[derive(Clone)]
 pub struct RaftNode {
     inner: Arc<Inner>,
@@ -126,7 +127,7 @@ pub struct RaftNode {
 
 struct Inner {
     env: Env,
-    /// Where log and snapshots are.
+    /// The directory of the log and the snapshots.
     dir: PathBuf,
     member: Member,
     cluster_id: Arc<Mutex<Option<ClusterId>>>,
@@ -151,7 +152,7 @@ impl std::fmt::Debug for RaftNode {
 }
 
 impl RaftNode {
-    /// Opens the log and starts. Waits for no other node: a leader is found later, if at all.
+    /// Opens the log and starts the node. Does not wait for other nodes or for a leader.
     pub fn start(options: RaftOptions) -> BoxFuture<'static, Result<Self, RaftStartError>> {
         Box::pin(async move {
             let seed = options.env.rng.next_u64();
@@ -236,8 +237,8 @@ impl RaftNode {
         self.inner.member
     }
 
-    /// Forms a quorum of `members`, this node among them. Only on an empty log: a log that holds
-    /// anything is left as it is, and `false` is returned.
+    /// Forms a quorum of `members`, which include this node. This requires an empty log: any other log is left
+    /// unchanged, and the result is `false`.
     pub fn initialize(
         &self,
         members: BTreeMap<Member, Address>,
@@ -255,7 +256,7 @@ impl RaftNode {
         })
     }
 
-    /// Whether the log holds anything.
+    /// Whether the log is not empty.
     pub fn is_initialized(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             self.seeded(self.inner.raft.is_initialized())
@@ -264,7 +265,7 @@ impl RaftNode {
         })
     }
 
-    /// A sole voter need not wait for an election timeout.
+    /// Starts an election at once if this node is the only voter, which need not wait for an election timeout.
     async fn elect_if_alone(&self) {
         let me = self.inner.member;
         let (votes_alone, members) = self
@@ -286,13 +287,14 @@ impl RaftNode {
             .tick(!votes_alone || members > 1);
     }
 
-    /// The newest image; the receiver sees every later one, or the newest of several.
+    /// Watches the latest image. The receiver sees each later image, or only the latest if several are published before
+    /// it reads.
     #[must_use]
     pub fn image(&self) -> watch::Receiver<Arc<MetadataImage>> {
         self.inner.image.clone()
     }
 
-    /// Every change from the empty image on, in order, merged where the subscriber is slow.
+    /// Subscribes to every change from the empty image on, in order. Changes are merged if the subscriber is slow.
     #[must_use]
     pub fn subscribe(&self) -> MetadataFeed {
         self.inner.subscribers.subscribe(&self.inner.image)
@@ -402,7 +404,7 @@ impl RaftNode {
         self.inner.progress.persisted.load(Ordering::Acquire) > last.unwrap_or(0)
     }
 
-    /// Makes sure that this node still leads, and that its image holds everything committed so far.
+    /// Confirms that this node is still the leader, and that its image contains everything committed so far.
     pub fn read_barrier(&self) -> BoxFuture<'_, Result<(), ReadBarrierError>> {
         Box::pin(async move {
             let barrier = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
@@ -417,13 +419,13 @@ impl RaftNode {
         })
     }
 
-    /// From now on messages of another cluster are refused.
+    /// Sets the cluster id. Messages from other clusters are rejected from now on.
     pub fn set_cluster_id(&self, cluster_id: ClusterId) {
         *self.inner.cluster_id.lock() = Some(cluster_id);
     }
 
-    /// Answers a message of another member. Appends of one connection must be polled in the order
-    /// in which they came.
+    /// Handles a request from another member. The futures for the appends of one connection must be polled in the order
+    /// in which the appends arrived.
     pub fn handle_rpc(
         &self,
         kind: RpcKind,
@@ -452,7 +454,7 @@ impl RaftNode {
                 let has_entries = !request.entries.is_empty();
                 let response = raft.append_entries(request).await.map_err(stopped)?.into();
                 if has_entries && matches!(response, rpc::AppendResponse::Success) {
-                    // The leader sends entries again, so a partial snapshot will never be completed.
+                    // The leader is sending entries again, so a partial snapshot will never be completed.
                     self.assembly().clear();
                 }
                 if !matches!(response, rpc::AppendResponse::HigherVote(_)) {
@@ -496,7 +498,7 @@ impl RaftNode {
         }
     }
 
-    /// The last chunk of a snapshot is answered when that is installed and durable.
+    /// Handles a snapshot chunk. The response to the last chunk is returned once the snapshot is installed and durable.
     async fn take_chunk(&self, body: &[u8]) -> Result<Bytes, RpcError> {
         let chunk = Chunk::decode(body).map_err(RpcError::Malformed)?;
         let whole = self.assembly().take(&chunk)?;
@@ -517,7 +519,7 @@ impl RaftNode {
         self.inner.assembly.lock()
     }
 
-    /// Stops this member if its log has lost an entry, because it may have lost a vote too.
+    /// Stops this member if its log has lost an acknowledged entry, because it may have lost a vote too.
     async fn end_if_forgotten(&self, had: Option<LogIndex>) {
         let last = self.metrics().last_log;
         let Some(had) = had.filter(|had| last < Some(*had)) else {
@@ -604,7 +606,7 @@ impl RaftNode {
         }
     }
 
-    /// Makes a snapshot now; the log is trimmed when it is durable.
+    /// Triggers a snapshot. The log is purged once the snapshot is durable.
     pub fn snapshot(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             // The watcher task handles a stopped core.
@@ -617,7 +619,7 @@ impl RaftNode {
         self.inner.raft.runtime_config().elect(false);
     }
 
-    /// Asks another member to take over.
+    /// Transfers the leadership to another member.
     pub fn transfer_leadership(&self, to: Member) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let _ = self
@@ -626,7 +628,7 @@ impl RaftNode {
         })
     }
 
-    /// Stops, with everything durable.
+    /// Stops the node, and waits until its log is durable.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.inner.stopping.store(true, Ordering::Release);
@@ -635,7 +637,7 @@ impl RaftNode {
         })
     }
 
-    /// Runs a call into openraft with a seed of its own: openraft may spawn a task in it.
+    /// Runs a call into openraft with its own seed, because openraft may spawn a task during the call.
     async fn seeded<F: Future>(&self, call: F) -> F::Output {
         Runtime::scope(self.inner.env.rng.next_u64(), call).await
     }
@@ -654,7 +656,7 @@ fn config(options: &RaftOptions) -> openraft::Config {
         election_timeout_min: millis(timing.election_min),
         election_timeout_max: millis(timing.election_max),
         install_snapshot_timeout: millis(timing.snapshot_timeout),
-        // Small messages: entries are bounded by bytes where they are read.
+        // This limits only the number of entries. The log limits the bytes of a message when it reads them.
         max_payload_entries: 300,
         snapshot_policy: SnapshotPolicy::Never,
         snapshot_max_chunk_size: options.snapshots.chunk_bytes,

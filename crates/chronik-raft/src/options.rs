@@ -1,4 +1,4 @@
-//! What a [`crate::RaftNode`] is started with.
+//! The options with which a [`crate::RaftNode`] is started.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,29 +10,29 @@ use chronik_types::ClusterId;
 use crate::transport::Transport;
 use crate::types::Member;
 
-/// Everything a node's Raft needs.
+/// The configuration and dependencies of a Raft node.
 #[derive(Clone, Debug)]
 pub struct RaftOptions {
-    /// Its world.
+    /// The node's disk, clock, randomness and exit handler.
     pub env: Env,
-    /// Where log and snapshots are; made if it is not there.
+    /// The directory of the log and the snapshots, which is created if it does not exist.
     pub dir: PathBuf,
-    /// Who it is.
+    /// This node's identity in the quorum.
     pub member: Member,
-    /// The cluster it belongs to, if that is known: messages of another are refused.
+    /// The node's cluster, if it is known. Messages from other clusters are rejected.
     pub cluster_id: Option<ClusterId>,
-    /// Its timeouts.
+    /// The heartbeat interval and the timeouts.
     pub timing: RaftTiming,
-    /// How it reaches others.
+    /// The transport to the other members.
     pub transport: Arc<dyn Transport>,
-    /// Its snapshots.
+    /// The limits for snapshots.
     pub snapshots: SnapshotLimits,
     /// The size of a log segment.
     pub segment_bytes: u64,
 }
 
 impl RaftOptions {
-    /// The usual limits.
+    /// Returns options with the default limits.
     #[must_use]
     pub fn new(env: Env, dir: PathBuf, member: Member, transport: Arc<dyn Transport>) -> Self {
         Self {
@@ -48,14 +48,14 @@ impl RaftOptions {
     }
 }
 
-/// When snapshots are made, what they leave of the log, and in which pieces they travel.
+/// When snapshots are taken, how many log entries are kept after them, and the size of their chunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SnapshotLimits {
-    /// How many bytes of log make a snapshot.
+    /// The bytes of new log entries that trigger a snapshot.
     pub log_bytes: u64,
-    /// How long after the last one a snapshot is made anyway, if there is anything new.
+    /// The time after which a snapshot is taken regardless of size, if there are new entries.
     pub interval: Duration,
-    /// How many entries stay behind a snapshot, for followers that are a little late.
+    /// The number of entries that are kept although a snapshot covers them, for followers that lag slightly.
     pub keep_entries: u64,
     /// How many bytes of a snapshot one message carries, at least 1.
     pub chunk_bytes: u64,
@@ -73,38 +73,40 @@ impl Default for SnapshotLimits {
     }
 }
 
-/// Timeouts. Failover costs a lease, which is the longest election timeout, and a random part of the
-/// election timeout; the latter only where the leader's connections do not tell that it is gone.
+/// The Raft timeouts. A failover takes one lease, which equals the longest election timeout. If no closed connection
+/// shows that the leader is gone, it also takes a random part of the election timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RaftTiming {
-    /// How often a leader says that it is there.
+    /// The interval between a leader's heartbeats.
     pub heartbeat: Duration,
-    /// The shortest silence after which a follower asks for votes.
+    /// The minimum election timeout: the time without a message from the leader after which a follower requests votes.
     pub election_min: Duration,
-    /// The longest.
+    /// The maximum election timeout.
     pub election_max: Duration,
-    /// How long a vote or an append with entries may take: it waits for a sync on the other side.
+    /// The timeout of a vote or an append with entries, which waits for a sync on the receiver.
     pub append_timeout: Duration,
-    /// How long a chunk of a snapshot may take; the last one waits until all of it is installed.
+    /// The timeout of a snapshot chunk. The last chunk waits until the whole snapshot is installed.
     pub snapshot_timeout: Duration,
-    /// How long a proposal may take before it is called stalled.
+    /// The time after which a proposal is reported as stalled.
     pub propose_timeout: Duration,
 }
 
 impl Default for RaftTiming {
-    /// For voters in one region: 75 ms.
+    /// Assumes voters in one region, with a round trip of at most 75 ms.
     fn default() -> Self {
         Self::for_round_trip(Duration::from_millis(75))
     }
 }
 
 impl RaftTiming {
-    /// One heartbeat is in flight at a time, so only responses within half a lease keep that lease unbroken.
+    /// Returns half a lease. Only one heartbeat is in flight at a time, so a slower response would let the lease
+    /// expire.
     pub(crate) fn heartbeat_timeout(&self) -> Duration {
         self.election_max / 2
     }
 
-    /// For voters that answer each other within this time; failover takes five to fifteen times as long.
+    /// Returns the timing for voters whose round trips take at most `longest`. A failover takes five to fifteen times
+    /// as long.
     #[must_use]
     pub fn for_round_trip(longest: Duration) -> Self {
         Self {

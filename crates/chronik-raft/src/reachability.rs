@@ -1,4 +1,4 @@
-//! Which members a leader without a majority still sends heartbeats and entries to.
+//! Decides to which members a leader without a majority still sends heartbeats and entries.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +8,18 @@ use crate::types::Member;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Response {
     Missing,
-    /// Too late for a heartbeat.
+    /// The voter responded, but after the heartbeat timeout.
     Late,
     Prompt,
 }
 
-/// The other voters of a leader whose heartbeats no majority responds to.
+/// The probe results of the other voters, for a leader whose heartbeats get no response from a majority.
 #[derive(Debug)]
 pub(crate) struct Reachability(pub(crate) BTreeMap<Member, Response>);
 
 impl Reachability {
-    /// Whether the leader sends nothing to a member. If a majority responds promptly to probes, the heartbeats wait for
-    /// a disk, and an election would wait for it too.
+    /// Whether the leader pauses its messages to a member. It does not pause if a majority responds promptly to probes:
+    /// the heartbeats are then only delayed by a disk, which would delay an election too.
     pub(crate) fn pauses(&self, member: Member) -> bool {
         let prompt = self
             .0

@@ -1,13 +1,13 @@
-//! Raft's messages as bytes.
+//! The wire format of Raft's messages.
 //!
 //! ```text
-//! message: version u8, cluster id 16 bytes (zero while unknown), from member, to member,
-//!          CRC-32C of the body u32, body
-//!          In version 1 the body begins with the sender's history.
-//! answer:  version u8, body
+//! request:  version u8, cluster id 16 bytes (zero while unknown), from member, to member,
+//!           CRC-32C of the body u32, body
+//!           In version 1 the body begins with the sender's history.
+//! response: version u8, body
 //! ```
-//! Every message names cluster, sender and receiver, each with its directory: what is meant for
-//! another life of this node, or for another cluster, is refused.
+//! Every request names its cluster, sender and receiver, and each member includes its directory id. A request for
+//! another data directory of this node, or for another cluster, is rejected.
 
 use bytes::Bytes;
 use chronik_controller::History;
@@ -24,30 +24,31 @@ use crate::types::{LogId, Member, TypeConfig, Vote};
 use crate::wire;
 
 pub(crate) const VERSION: u8 = 0;
-/// Of a message with a history. From level 21 of `chronik.version`.
+/// The version of a request that carries the sender's history. Used from level 21 of `chronik.version`.
 const WITH_HISTORY: u8 = 1;
 
-/// Which message it is; the transport carries it beside the bytes.
+/// The type of a request, which the transport carries separately from the bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum RpcKind {
     /// Entries, or a heartbeat.
     Append,
-    /// A candidate asks for a vote.
+    /// A candidate requests a vote.
     Vote,
-    /// A follower asks whether it would get one.
+    /// A follower checks whether it would get a vote.
     PreVote,
-    /// A leader asks another to take over.
+    /// A leader transfers its leadership to another member.
     TransferLeader,
-    /// A member is told what it had acknowledged and has no more. If that is nothing, it just answers.
+    /// Notifies a member of an entry that it had acknowledged and no longer has. Without an entry, the request is a
+    /// probe, and the member just responds.
     Forgotten,
     /// A part of a snapshot.
     SnapshotChunk,
-    /// Asks for a member's history, and whether it leads a majority. From level 21.
+    /// Requests a member's history, and whether it leads a majority. Used from level 21.
     History,
 }
 
 impl RpcKind {
-    /// All of them.
+    /// All request types.
     pub const ALL: [Self; 7] = [
         Self::Append,
         Self::Vote,
@@ -58,7 +59,7 @@ impl RpcKind {
         Self::History,
     ];
 
-    /// Its number on the wire. None is given twice, and 3 is taken.
+    /// The type's code on the wire. Codes are never reused, and 3 is reserved.
     #[must_use]
     pub const fn code(self) -> u8 {
         match self {
@@ -72,14 +73,14 @@ impl RpcKind {
         }
     }
 
-    /// The kind of a number.
+    /// Returns the type with this code, if there is one.
     #[must_use]
     pub fn from_code(code: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.code() == code)
     }
 }
 
-/// Who a message is from, to and for.
+/// The cluster, sender and receiver of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Envelope {
     pub(crate) cluster_id: Option<ClusterId>,
@@ -103,7 +104,7 @@ impl Envelope {
         w.bytes.into()
     }
 
-    /// Opens a message that came to `me`.
+    /// Validates a request that `me` has received, and returns its sender, the sender's history and the body.
     pub(crate) fn open<'a>(
         message: &'a [u8],
         me: &Member,
@@ -213,7 +214,7 @@ pub(crate) fn decode_append_response(body: &[u8]) -> Result<AppendResponse, Deco
     let mut r = answer(body)?;
     let response = match r.u8()? {
         0 => AppendResponse::Success,
-        // No release has sent 1, a partial success.
+        // Code 1 stands for a partial success, which no release has sent.
         2 => AppendResponse::Conflict,
         3 => AppendResponse::HigherVote(wire::read_vote(&mut r)?),
         _ => {
@@ -234,8 +235,9 @@ pub(crate) fn encode_vote(request: &VoteRequest<TypeConfig>) -> Vec<u8> {
     w.bytes
 }
 
-/// The message only says whether a leader has asked the candidate to take over. That is the leader of the term before the
-/// candidate's, and a term has one leader. So the transfer is authorized by `own_vote` if that is from this term.
+/// Decodes a vote request, which only has a flag for whether a leader is transferring its leadership to the candidate.
+/// That leader is the one of the term before the candidate's, and a term has only one leader. So `own_vote` authorizes
+/// the transfer if it is from that previous term.
 pub(crate) fn decode_vote(
     body: &[u8],
     own_vote: Option<Vote>,
@@ -333,7 +335,7 @@ pub(crate) fn decode_transfer_response(
     Ok(response)
 }
 
-/// The last entry that a member is known to have had.
+/// Encodes the last entry that a member is known to have had.
 pub(crate) fn encode_forgotten(had: Option<&LogId>) -> Vec<u8> {
     let mut w = Writer::default();
     wire::write_optional_log_id(&mut w, had);
@@ -362,7 +364,7 @@ pub(crate) fn decode_history_response(body: &[u8]) -> Result<(Option<History>, b
     Ok(response)
 }
 
-/// What follows the version of an answer.
+/// Checks the version of a response, and returns a reader of its body.
 pub(crate) fn answer(body: &[u8]) -> Result<Reader<'_>, DecodeError> {
     let mut r = Reader::new(body);
     let version = r.u8()?;

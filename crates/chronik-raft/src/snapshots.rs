@@ -4,8 +4,8 @@
 //! file: "CHRKSNAP", version u16, length u64, CRC-32C of the content u32, content
 //! content: meta (last log id, membership), image
 //! ```
-//! A snapshot is written beside its name, synced, renamed and the directory synced; only then do
-//! older ones go. Whatever is half-made is swept away at start.
+//! A snapshot is written to a temporary file, which is synced and renamed, and then the directory is synced. Only
+//! then are older snapshots removed. Unfinished files are removed at startup.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -28,14 +28,14 @@ const UNFINISHED: &str = ".unfinished";
 /// How long a snapshot waits for disk space before the next attempt.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Where snapshots live.
+/// The directory of snapshot files.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotStore {
     env: Env,
     dir: PathBuf,
 }
 
-/// A snapshot as Raft hands it around: the image's bytes.
+/// The form in which Raft passes a snapshot: the encoded image.
 pub(crate) type SnapshotBytes = Bytes;
 
 impl SnapshotStore {
@@ -150,7 +150,7 @@ impl SnapshotStore {
             if !is_transient(&error) {
                 return Err(error);
             }
-            // It may not exist, and the next attempt or start deals with it otherwise.
+            // An error is ignored: the file may not exist, and otherwise the next attempt or start deals with it.
             let _ = disk.remove_file(&unfinished);
             tracing::warn!(event = "metadata_snapshot_deferred", %error, "cannot write a metadata snapshot; retrying later");
             let clock = &self.env.clock;

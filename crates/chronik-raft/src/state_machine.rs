@@ -1,8 +1,7 @@
-//! Applies committed entries to the image, and makes and takes snapshots of it.
+//! Applies committed entries to the image, and builds and installs snapshots of it.
 //!
-//! Keeps I4: only what openraft says is committed is folded in, in order, and every image that
-//! anybody sees was made here. A failure here is fatal for the node: openraft stops, and the node
-//! ends itself.
+//! Maintains I4: only entries that openraft reports as committed are applied, in order, and every published image is
+//! built here. A failure here is fatal: openraft stops, and the node exits.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use crate::types::{ApplyResult, LogId, SnapshotMeta, StoredMembership, TypeConfi
 
 type MetadataSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotBytes>;
 
-/// The image and where it came from.
+/// The current image, with the last applied entry, the membership and the latest snapshot.
 #[derive(Debug)]
 pub(crate) struct StateMachine {
     image: Arc<MetadataImage>,
@@ -89,7 +88,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let index = LogIndex::new(entry.log_id.index);
-            // Sharing makes this a few pointers; the maps copy only what changes.
+            // The clone is cheap, because the maps share their contents and copy only what changes.
             let mut image = MetadataImage::clone(&self.image);
             let outcome = match &entry.payload {
                 EntryPayload::Normal(metadata) => image.apply(index, metadata),
@@ -159,7 +158,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Makes a snapshot of the image as it was when the builder was made.
+/// Builds a snapshot of the image as it was when the builder was created.
 #[derive(Debug)]
 pub(crate) struct SnapshotBuilder {
     meta: SnapshotMeta,
@@ -175,7 +174,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let bytes = self.image.encode();
         self.snapshots.save(&self.meta, &bytes).await?;
         let mut newest = self.newest.lock();
-        // One from the leader may have come meanwhile, and the log before it is gone.
+        // A newer snapshot from the leader may have been installed meanwhile. It must be kept, because the log before
+        // it is purged.
         let is_newest = newest
             .as_ref()
             .is_none_or(|(newest, _)| newest.last_log_id <= self.meta.last_log_id);

@@ -1,4 +1,4 @@
-//! What the tests of this crate share: a world on a simulated disk.
+//! Helpers for the tests of this crate: an environment on a simulated disk.
 
 use std::path::PathBuf;
 
@@ -33,7 +33,7 @@ pub(crate) fn disk() -> SimDisk {
     SimDisk::new()
 }
 
-/// For the leader of this term, which is member 2.
+/// Returns a committed vote for member 2 as the leader of `term`.
 pub(crate) fn vote(term: u64) -> Vote {
     Vote::from_leader_id(LeaderId::new(term, Member::from(2)), true)
 }

@@ -1,7 +1,7 @@
-//! How Raft's messages travel: handed in by the server, or by a simulation.
+//! The transport of Raft's messages, which the server or a simulation provides.
 //!
-//! Absent: what the bytes mean. They name both ends and the cluster themselves, and the receiving
-//! side refuses what is not for it.
+//! Absent: the meaning of the bytes. Each request itself names its sender, receiver and cluster, and the receiver
+//! rejects a request that is not addressed to it.
 
 use std::fmt;
 use std::future::Future;
@@ -12,10 +12,11 @@ use bytes::Bytes;
 use crate::rpc::RpcKind;
 use crate::types::{Address, Member};
 
-/// An answer on its way.
+/// The pending response to a request.
 pub type TransportFuture = Pin<Box<dyn Future<Output = Result<Bytes, TransportError>> + Send>>;
 
-/// What must not wait for each other: one connection per peer and class.
+/// The channel of a request. Each peer has one connection per channel, so that requests on different channels do not
+/// wait for each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum RpcClass {
     /// Votes, heartbeats and read barriers.
@@ -26,12 +27,12 @@ pub enum RpcClass {
     Snapshot,
 }
 
-/// Why there is no answer.
+/// Why a request got no response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransportError {
-    /// Nobody is there; trying again at once is of no use.
+    /// The member cannot be reached, so an immediate retry is pointless.
     Unreachable(String),
-    /// The connection failed with the message on its way.
+    /// The connection failed while the request was in flight.
     Interrupted(String),
 }
 
@@ -48,11 +49,11 @@ impl std::error::Error for TransportError {}
 
 /// Carries messages to members.
 ///
-/// Messages of one class to one member are handed to [`crate::RaftNode::handle_rpc`] over there in
-/// the order of the calls, each being polled before the next, and answered as they finish: appends
-/// are pipelined. No timeout is needed here; the caller drops the future.
+/// The receiver passes the requests of one channel to [`crate::RaftNode::handle_rpc`] in the order of the calls, and
+/// polls each before the next. It responds as each request finishes, so appends are pipelined. The transport needs no
+/// timeout, because the caller drops the future.
 pub trait Transport: fmt::Debug + Send + Sync + 'static {
-    /// Sends a message; the future is ready with its answer.
+    /// Sends a request; the future resolves to the response.
     fn call(
         &self,
         to: &Member,
@@ -63,7 +64,7 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
     ) -> TransportFuture;
 }
 
-/// For a node without peers.
+/// The transport of a node without peers, on which every call fails.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoTransport;
 

@@ -1,9 +1,9 @@
 //! The types openraft works with.
 //!
-//! A member is a node *and* its data directory: a wiped disk is another member, which can neither
-//! vote for nor be counted as the one it replaces. `LeaderId` is the standard one (one leader per
-//! term). The runtime is tokio with random numbers seeded per node, the same type in the real
-//! world (seeded from entropy) and in simulation (seeded from the run's seed).
+//! A member is a node *and* its data directory: a node with a wiped disk is a different member, which can neither vote
+//! in place of the old member nor be counted as it. `LeaderId` is openraft's standard type (one leader per term). The
+//! runtime is tokio with random numbers that are seeded per node. The type is the same in production (seeded from
+//! entropy) and in simulation (seeded from the run's seed).
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use openraft::rt::deterministic_rng::DeterministicRng;
 /// A member of the metadata quorum.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Member {
-    /// The node.
+    /// The node id.
     pub node_id: NodeId,
-    /// Its data directory.
+    /// The id of the node's data directory.
     pub directory_id: DirectoryId,
 }
 
@@ -34,7 +34,8 @@ impl fmt::Debug for Member {
     }
 }
 
-/// Where a member was when it joined: a hint for the first contact, the image knows better.
+/// A member's address when it joined. It is only a hint for the first contact, because the image has the current
+/// address.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Address(pub String);
 
@@ -44,12 +45,12 @@ impl fmt::Display for Address {
     }
 }
 
-/// What applying an entry answers to its proposer.
+/// The result of applying an entry, which is returned to its proposer.
 #[derive(Clone, Debug)]
 pub(crate) struct ApplyResult {
     /// The image right after the entry.
     pub(crate) image: Arc<MetadataImage>,
-    /// Whether the entry was decided on another state and changed nothing.
+    /// Whether the entry was decided on an outdated state, and therefore changed nothing.
     pub(crate) conflict: bool,
 }
 

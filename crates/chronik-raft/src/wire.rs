@@ -1,4 +1,4 @@
-//! Our own encoding of openraft's values, for disk and network (openraft promises no format).
+//! Chronik's own encoding of openraft's values for disk and network, because openraft guarantees no stable format.
 //!
 //! ```text
 //! member:     node id i32, directory id 16 bytes
@@ -21,7 +21,7 @@ use crate::types::{Address, Entry, LogId, Member, SnapshotMeta, StoredMembership
 
 const ENTRY_VERSION: u8 = 0;
 
-/// A member as every message and file has it: node i32, directory 16 bytes.
+/// Writes a member in the format of all messages and files: node id i32, directory id 16 bytes.
 pub fn write_member(w: &mut Writer, member: &Member) {
     w.node(member.node_id);
     w.uuid(member.directory_id.get());
@@ -111,7 +111,7 @@ fn read_membership(r: &mut Reader<'_>) -> Result<Membership<Member, Address>, De
     })
 }
 
-/// An entry as bytes.
+/// Encodes an entry.
 pub(crate) fn write_entry(w: &mut Writer, entry: &Entry) {
     w.u8(ENTRY_VERSION);
     write_log_id(w, &entry.log_id);

@@ -1,5 +1,5 @@
-//! The file `salvaged-logs`, in which `chronik log salvage` names the logs that may have lost their end. The next start
-//! completes them from the backup, and removes the file.
+//! The file `salvaged-logs`, in which `chronik log salvage` lists the logs that may have lost their last records. The
+//! next start restores those records from the backup, and removes the file.
 //!
 //! ```text
 //! 0                                           the version
@@ -20,14 +20,14 @@ const FILE_NAME: &str = "salvaged-logs";
 /// A log, and its start offset before the salvage.
 type ListedLog = (TopicId, PartitionId, Offset);
 
-/// The list of a data directory.
+/// The list of salvaged logs in one data directory.
 #[derive(Debug)]
 pub struct SalvagedLogs {
     root: PathBuf,
 }
 
 impl SalvagedLogs {
-    /// The file need not exist.
+    /// Returns the list of `data_dir`. The file need not exist.
     #[must_use]
     pub fn of(data_dir: &Path) -> Self {
         Self {
@@ -35,13 +35,13 @@ impl SalvagedLogs {
         }
     }
 
-    /// Of the file.
+    /// The path of the file.
     #[must_use]
     pub fn path(&self) -> PathBuf {
         self.root.join(FILE_NAME)
     }
 
-    /// `None` without the file.
+    /// Reads the list. Returns `None` if the file does not exist.
     pub fn read(&self, disk: &dyn Disk) -> Result<Option<Vec<ListedLog>>, FileError> {
         let path = self.path();
         let Some(file) = open_if_there(disk, &path, OpenMode::Read)? else {
@@ -54,7 +54,7 @@ impl SalvagedLogs {
         Ok(Some(decode(&String::from_utf8_lossy(&bytes))))
     }
 
-    /// Adds logs to those of an earlier salvage.
+    /// Adds logs to the list, and keeps the entries of an earlier salvage.
     pub(super) async fn add(
         &self,
         disk: &dyn Disk,

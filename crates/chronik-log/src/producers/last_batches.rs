@@ -7,7 +7,7 @@ use imbl::OrdMap;
 
 use super::{Producer, Producers};
 
-/// Shares its memory with the state that it was taken from.
+/// Shares its memory with the producer state that it was taken from.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LastBatches(OrdMap<ProducerId, Arc<Producer>>);
 
@@ -16,8 +16,8 @@ impl LastBatches {
         Self(producers.by_id.clone())
     }
 
-    /// A producer's epoch, and the last offset of its data, or else of its last marker. If neither is
-    /// known, every marker of that epoch counts as the last.
+    /// Returns a producer's epoch, and the last offset of its data or else of its last marker. If neither offset is
+    /// known, every marker of that epoch counts as the last batch.
     pub(crate) fn get(&self, id: &ProducerId) -> Option<(&ProducerEpoch, Option<&Offset>)> {
         let known = self.0.get(id)?;
         Some((&known.epoch, known.last_offset()))

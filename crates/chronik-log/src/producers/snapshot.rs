@@ -6,16 +6,16 @@
 //!   timestamp i64, coordinator epoch i32, first offset of the open transaction i64
 //! ```
 //!
-//! A producer has one entry for each of its last five batches, oldest first. Kafka writes only the
-//! last; a reader that expects that keeps a producer's last entry, and so reads this file correctly.
+//! A producer has one entry for each of its last five batches, oldest first. Kafka writes only the last batch. A reader
+//! that expects Kafka's layout keeps each producer's last entry, so it reads this file correctly.
 //!
-//! A producer expires by when this node last saw it write. If its last timestamp is more than
-//! [`SEEN_TOLERANCE_MS`] away from that time, a further entry comes first, with the time as its timestamp
-//! and -1 in every field but the id. Readers that do not expect it replace it with the next entry.
-//! In a file without any such entry, as release 0.1.0 writes it, the file's own time counts for all
-//! producers. So the first producer has one unless all of them have written just now.
+//! A producer expires by the time at which this node last saw it write. If its last timestamp differs from that time by
+//! more than [`SEEN_TOLERANCE_MS`], an extra entry precedes its other entries, with that time as the timestamp and -1
+//! in every other field but the id. Readers that do not expect the extra entry replace it with the next one. In a file
+//! without any extra entry, as release 0.1.0 writes it, the file's own time applies to all producers. To prevent that,
+//! the first producer always gets an extra entry, unless all producers have just written.
 //!
-//! A log with aborted or unreplicated transactions adds this, which the checksum covers:
+//! A log with aborted or unreplicated transactions appends this section, which the checksum covers:
 //!
 //! ```text
 //! version i16 = 1 | unverified u8 |
@@ -48,11 +48,11 @@ pub(crate) struct Snapshot {
     pub(crate) indexes: BTreeMap<Offset, IndexDigest>,
     /// Whether the transactions were derived from a log with corrupt batches.
     pub(crate) is_unverified: bool,
-    /// Whether the file says when its producers last wrote.
+    /// Whether the file stores the times at which its producers last wrote.
     pub(crate) has_times: bool,
 }
 
-/// A file that is not a snapshot of version 1 or whose checksum does not fit.
+/// A file that is not a snapshot of version 1, or whose checksum does not match.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct InvalidSnapshot;
 
@@ -66,7 +66,7 @@ pub(crate) fn encoded_bytes_min(producers: &Producers) -> u64 {
     (producers.by_id.len() * ENTRY_BYTES) as u64
 }
 
-/// The file's bytes.
+/// Encodes a snapshot file.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_possible_wrap,
@@ -144,7 +144,7 @@ fn encode_producer(out: &mut Vec<u8>, id: ProducerId, known: &Producer, needs_ti
     }
 }
 
-/// Reads a file's bytes.
+/// Decodes a snapshot file.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
     let mut input = bytes;
     if input.len() < ENTRIES_AT + 4 || input.get_i16() != VERSION {
@@ -170,7 +170,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
         }
         let seen = match seen_entry {
             Some((of, seen)) if of == id => seen,
-            // Never earlier than it was, and the same after the next snapshot.
+            // This estimate is never earlier than the real time, and the next snapshot does not change it.
             _ => last_timestamp.saturating_add(SEEN_TOLERANCE_MS),
         };
         let is_repeated = previous_id.replace(id) == Some(id);
@@ -264,7 +264,8 @@ fn minus(last: i32, delta: i32) -> i32 {
     }
 }
 
-/// Whether a file that [`decode`] refuses looks as a power cut leaves it: it ends at a sector's boundary, or has a sector of zeros.
+/// Whether a file that [`decode`] rejects looks torn by a power cut: it ends at a sector boundary, or has a sector of
+/// zeros.
 pub(crate) fn is_torn(bytes: &[u8]) -> bool {
     const SECTOR_BYTES: usize = 512;
     bytes.len().is_multiple_of(SECTOR_BYTES)

@@ -1,14 +1,15 @@
-//! The transactions that hold a log's last stable offset back: those that are open, and those whose
-//! marker the high watermark has not passed. Keeps I8.
+//! The transactions that hold back a log's last stable offset: open transactions, and ended ones whose marker the high
+//! watermark has not passed. Maintains I8.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use chronik_types::{Offset, ProducerId};
 
-/// Beyond this many, the two oldest are merged, which can only delay the last stable offset.
+/// The limit of unreplicated transactions. Above it, the two oldest are merged, which can only delay the last stable
+/// offset.
 const UNREPLICATED_MAX: usize = 1024;
 
-/// A transaction that has its marker.
+/// A transaction whose marker has been appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Ended {
     pub(super) first_offset: Offset,
@@ -17,9 +18,10 @@ pub(super) struct Ended {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct UnstableTransactions {
-    /// By first offset.
+    /// The open transactions, ordered by first offset.
     open: BTreeSet<(Offset, ProducerId)>,
-    /// Both offsets ascend. A transaction that lies within a later one is left out.
+    /// The ended transactions whose markers are not replicated yet, ascending in both offsets. A transaction that lies
+    /// within a later one is omitted.
     unreplicated: VecDeque<Ended>,
 }
 

@@ -1,10 +1,10 @@
-//! What a leader checks before it appends a transactional batch or a marker (KIP-890).
+//! The checks that a leader makes before it appends a transactional batch or a marker (KIP-890).
 //!
-//! The first batch of a transaction needs the coordinator's confirmation that the partition is in the
-//! transaction. A marker may overtake that confirmation, and the batch would then open a transaction
-//! that no marker ends. The guard prevents this: it is taken before the coordinator is asked, and a
-//! later marker of its producer invalidates it. It holds the number of markers so far, so the log
-//! keeps no state for it, and a refused producer costs no memory. Keeps I8.
+//! The first batch of a transaction needs the coordinator's confirmation that the partition is in the transaction. A
+//! marker may overtake that confirmation, and the batch would then open a transaction that no marker ends. The guard
+//! prevents this: the leader takes it before the request to the coordinator, and a later marker of the same producer
+//! invalidates it. The guard holds the number of markers so far, so the log keeps no state for it, and a rejected
+//! producer costs no memory. Maintains I8.
 
 use chronik_types::{ProducerEpoch, ProducerId, Sequence, TransactionMarker, TransactionVersion};
 use chronik_variants::BrokenVariant;
@@ -16,11 +16,11 @@ use crate::error::AppendError;
 /// A producer that is about to write to a partition in a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransactionalWrite {
-    /// Its id.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
-    /// The protocol of its request.
+    /// The transaction protocol version of the producer's request.
     pub version: TransactionVersion,
 }
 
@@ -32,7 +32,8 @@ pub struct VerificationGuard {
 }
 
 impl Producers {
-    /// `None` if the producer's transaction is open already, so that the coordinator need not be asked.
+    /// Returns a new guard, or `None` if the producer's transaction is already open, so that no verification by the
+    /// coordinator is needed.
     pub(crate) fn begin_verification(
         &self,
         write: TransactionalWrite,
@@ -43,8 +44,8 @@ impl Producers {
         Ok((!is_open).then_some(VerificationGuard { write, markers }))
     }
 
-    /// A transactional batch continues an open transaction of its epoch or has a valid guard, and no
-    /// other batch is written during a transaction.
+    /// Checks that a transactional batch continues an open transaction of its epoch or has a valid guard, and that a
+    /// producer writes no non-transactional batch during a transaction.
     pub(super) fn check_transaction(
         &self,
         header: &Header,
@@ -69,7 +70,7 @@ impl Producers {
                 && (*markers >= valid_from || BrokenVariant::NoVerificationGuard.is_active())
         };
         let guard = guard.filter(is_valid).ok_or(invalid)?;
-        // With an epoch for each transaction, a transaction always starts at sequence 0.
+        // In transaction version 2, each transaction has its own epoch, so it always starts at sequence 0.
         let must_be_first = known.is_none() && guard.write.version == TransactionVersion::V2;
         let expected = Sequence::new(0);
         match batch.first_sequence {
@@ -87,21 +88,21 @@ impl Producers {
         self.by_id.get(&id).map_or(0, |known| known.guards_from)
     }
 
-    /// Keeps the guards that were valid before a marker of the second protocol. Its epoch fences the
-    /// transaction that it ends, and the producer's next transaction may hold a guard already.
+    /// Keeps the guards valid that were valid before a marker of transaction version 2. The marker's epoch fences the
+    /// transaction that it ends, and the producer's next transaction may already hold a guard.
     pub(crate) fn keep_guards(&mut self, id: ProducerId, guards_from: u64) {
         if let Some(known) = self.get_mut(id) {
             known.guards_from = guards_from;
         }
     }
 
-    /// Decides whether a marker may be appended. A repeated marker may: it ends nothing.
+    /// Decides whether a marker may be appended. A duplicate marker is allowed, because it ends no transaction.
     pub(crate) fn check_marker(&self, marker: &TransactionMarker) -> Result<(), AppendError> {
         let producer_id = marker.producer_id;
         let Some(known) = self.check_epoch(producer_id, marker.producer_epoch)? else {
             return Ok(());
         };
-        // A marker of the second protocol has the epoch of the producer's next transaction.
+        // In transaction version 2, a marker has the epoch of the producer's next transaction.
         if marker.version == TransactionVersion::V2 && known.is_open_in(marker.producer_epoch) {
             return Err(AppendError::InvalidProducerEpoch {
                 producer_id,

@@ -1,6 +1,6 @@
-//! Lets background writes give way to commits.
+//! Throttles background writes while they slow down journal commits.
 //!
-//! While commits are slow, the work pauses for as long as it has run, so it always keeps half of its speed.
+//! While commits are slow, the background work pauses for as long as it has run, so it always keeps half of its speed.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use chronik_types::Instant;
 use super::SharedState;
 use crate::stats::are_commits_slow;
 
-/// A step that took longer has met a stall, which a pause would only prolong.
+/// The longest pause. A step that took longer than this was stalled, and a longer pause would only prolong the stall.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The state of one piece of background work between its steps.
@@ -30,10 +30,10 @@ impl Backoff {
         }
     }
 
-    /// When the next step may begin, if one has ended at `now`.
+    /// Returns the time at which the next step may begin, given that a step has ended at `now`.
     pub(crate) fn next_step<L>(&mut self, shared: &SharedState<L>, now: Instant) -> Instant {
         let before = std::mem::replace(&mut self.commits, shared.stats.commits());
-        // One slow commit lasts for several steps.
+        // A slow commit spans several steps, so the last result is kept while a commit is still pending.
         if before != self.commits || shared.journal.queue.pending_bytes() == 0 {
             self.has_slow_commits = are_commits_slow(before, self.commits);
         }
@@ -44,7 +44,7 @@ impl Backoff {
         }
     }
 
-    /// The next step begins.
+    /// Records that the next step begins at `now`.
     pub(crate) const fn resume(&mut self, now: Instant) {
         self.resumed = now;
     }

@@ -1,4 +1,4 @@
-//! The burst task's part of the shared state: the load that it watches, and its decision.
+//! The burst task's part of the shared state: the write load that it monitors, and whether it is deferring work.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 pub(crate) struct BurstState {
     /// Bytes made durable since the start.
     load: AtomicU64,
-    /// The load that the task waits for.
+    /// The value of `load` at which the burst task is woken.
     wake_at: AtomicU64,
     reached: Notify,
     is_deferring: AtomicBool,
@@ -36,12 +36,12 @@ impl BurstState {
         }
     }
 
-    /// Whether early writeback, the bypass and checkpoints by size are deferred.
+    /// Whether early writeback, the journal bypass and size-triggered checkpoints are deferred.
     pub(crate) fn is_deferring(&self) -> bool {
         self.is_deferring.load(Ordering::Relaxed)
     }
 
-    /// Returns the former value.
+    /// Starts or ends deferring, and returns the previous value.
     pub(crate) fn set_deferring(&self, is_deferring: bool) -> bool {
         let was_deferring = self.is_deferring.swap(is_deferring, Ordering::Relaxed);
         if is_deferring && !was_deferring {

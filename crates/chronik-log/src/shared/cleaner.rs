@@ -15,11 +15,11 @@ use crate::journal::record::LogId;
 pub(crate) struct CleanerState<L> {
     is_enabled: bool,
     work: Notify,
-    /// Weak, because logs point here. The lock is a leaf.
+    /// The references are weak, because the logs point to this state. No other lock is taken while this one is held.
     candidates: Mutex<BTreeMap<LogId, Weak<L>>>,
-    /// Held during a compaction: one at a time, so that there is one map of keys.
+    /// Held during a compaction, so that only one runs at a time and only one key map is in memory.
     pub(crate) exclusive: tokio::sync::Mutex<()>,
-    /// Of all compactions.
+    /// The rate limit that all compactions share.
     pub(crate) bandwidth: Mutex<ByteRate>,
 }
 
@@ -43,7 +43,7 @@ impl<L> CleanerState<L> {
         self.work.notified().await;
     }
 
-    /// A segment of a compacted log was closed, or its settings changed.
+    /// Queues a compacted log for the cleaner, after one of its segments was closed or its settings changed.
     pub(crate) fn add_candidate(&self, id: LogId, log: &Arc<L>) {
         if self.is_enabled {
             self.candidates.lock().insert(id, Arc::downgrade(log));

@@ -1,7 +1,7 @@
 //! Keeps the number of open segment files within `open_files_max`.
 //!
-//! A file with unsynced bytes stays open until a checkpoint has synced it. An append that finds the
-//! limit reached, or nearly reached, has the housekeeper sync and close files.
+//! A file with unsynced bytes stays open until a checkpoint has synced it. An append that finds the limit reached, or
+//! nearly reached, makes the housekeeper sync and close files.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,7 +13,7 @@ use chronik_io::{Env, Wait, WaitCause};
 pub(crate) struct Descriptors {
     open: AtomicUsize,
     max: usize,
-    /// From a refused append until files were closed.
+    /// The recorded wait, which lasts from a rejected append until files have been closed.
     refusing: Mutex<Option<Wait>>,
 }
 
@@ -38,12 +38,13 @@ impl Descriptors {
         self.open.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Whether files without unsynced bytes are to be closed, and readers keep none open.
+    /// Whether over half of the limit is used. Files without unsynced bytes are then closed, and readers keep none
+    /// open.
     pub(crate) fn are_many(&self) -> bool {
         self.open() > self.max / 2
     }
 
-    /// Whether the housekeeper must close files before appends are refused.
+    /// Whether the limit is so near that the housekeeper must close files before appends are rejected.
     pub(crate) fn are_scarce(&self) -> bool {
         self.open() >= self.max - self.max / 8
     }
@@ -53,7 +54,7 @@ impl Descriptors {
         self.open() >= self.max
     }
 
-    /// Whether an append may open one more. A refusal counts as a wait until [`Self::end_wait`].
+    /// Whether an append may open another file. A rejection counts as a wait until [`Self::end_wait`].
     pub(crate) fn admit(&self, env: &Env) -> bool {
         let is_admitted = !self.are_used_up();
         if !is_admitted {

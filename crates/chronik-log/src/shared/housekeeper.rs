@@ -1,5 +1,5 @@
-//! The housekeeper's part of the shared state: the logs with work for a checkpoint, and the reasons
-//! to begin one. Its synchronous locks are leaves.
+//! The housekeeper's part of the shared state: the logs that need a checkpoint, and the reasons to begin one. No other
+//! lock is taken while one of its synchronous locks is held.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,9 +14,11 @@ use crate::journal::record::LogId;
 #[derive(Debug)]
 pub(crate) struct HousekeeperState<L> {
     work: Notify,
-    /// Weak: the manager and the journal writer own the logs, and logs point here.
+    /// The references are weak, because the manager and the journal writer own the logs, and the logs point to this
+    /// state.
     dirty: Mutex<BTreeMap<LogId, Weak<L>>>,
-    /// Held from taking a log's files until the journal says that they are synced, and while journal files are freed.
+    /// Held from when a checkpoint takes a log's files until the journal records that they are synced, and while
+    /// journal files are freed.
     pub(crate) checkpointing: Arc<tokio::sync::Mutex<()>>,
     /// Logs that wait in `PartitionLog::flush_to_disk`.
     pub(crate) flush_requests: Mutex<Vec<Arc<L>>>,
@@ -67,7 +69,8 @@ impl<L> HousekeeperState<L> {
 
     pub(crate) fn dirty(&self) -> Vec<Arc<L>> {
         let mut dirty = self.dirty.lock();
-        // No checkpoint removes a deleted log, and its entry would keep its allocation.
+        // A deleted log gets no checkpoint that would remove its entry, and the weak reference would keep its memory
+        // allocated.
         dirty.retain(|_, log| log.strong_count() > 0);
         dirty.values().filter_map(Weak::upgrade).collect()
     }
@@ -95,7 +98,7 @@ impl<L> HousekeeperState<L> {
         self.since_checkpoint.store(0, Ordering::Relaxed);
     }
 
-    /// Requests a checkpoint that is not paced, for a closed segment whose records are in no journal.
+    /// Requests a checkpoint without pacing, for a closed segment whose records are not in the journal.
     pub(crate) fn request_urgent_checkpoint(&self) {
         self.is_urgent.store(true, Ordering::Relaxed);
         self.wake();
@@ -109,7 +112,7 @@ impl<L> HousekeeperState<L> {
         self.is_urgent.swap(false, Ordering::Relaxed)
     }
 
-    /// Requests a checkpoint however little was journaled.
+    /// Requests a checkpoint, regardless of how many bytes were journaled.
     pub(crate) fn request_checkpoint(&self) {
         self.is_requested.store(true, Ordering::Relaxed);
         self.wake();
@@ -119,7 +122,7 @@ impl<L> HousekeeperState<L> {
         self.is_requested.swap(false, Ordering::Relaxed)
     }
 
-    /// The disk was full: a checkpoint is to be tried again.
+    /// Schedules a retry of a checkpoint that failed because the disk was full.
     pub(crate) fn put_off(&self) {
         self.is_put_off.store(true, Ordering::Relaxed);
         self.wake();

@@ -1,4 +1,4 @@
-//! Which logs have corrupt ranges, and which segments are to be scrubbed ahead of their turn.
+//! Tracks the logs that have corrupt ranges, and the segments that are to be scrubbed ahead of schedule.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use crate::journal::record::LogId;
 pub(crate) struct Integrity {
     pub(crate) damaged: Mutex<BTreeSet<LogId>>,
     pub(crate) damage_found: Notify,
-    /// Segments by their log and base offset.
+    /// The segments to scrub ahead of schedule, by log and base offset.
     pub(crate) requests: Mutex<BTreeSet<(LogId, Offset)>>,
     pub(crate) scrub_requested: Notify,
     pub(crate) scrubbed_bytes: AtomicU64,
@@ -24,19 +24,19 @@ pub(crate) struct Integrity {
     pub(crate) scrub_passes: AtomicU64,
     /// Whether logs write their `segment-gaps` files.
     pub(crate) stores_gaps: AtomicBool,
-    /// Whether every log with gaps has had that file.
+    /// Whether every log with gaps is known to have written its `segment-gaps` file.
     pub(crate) requires_gaps: AtomicBool,
 }
 
 impl Integrity {
-    /// The log has a new corrupt range.
+    /// Records that a log has a new corrupt range.
     pub(crate) fn add_damaged(&self, log: LogId) {
         self.damaged.lock().insert(log);
         self.ranges_found.fetch_add(1, Ordering::Relaxed);
         self.damage_found.notify_one();
     }
 
-    /// Has the known corrupt ranges tried again without the usual pause.
+    /// Triggers another attempt to repair the known corrupt ranges, without the usual pause.
     pub(crate) fn request_repair(&self) {
         self.damage_found.notify_one();
     }

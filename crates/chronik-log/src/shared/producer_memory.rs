@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// An estimate for one producer of one log: about 210 bytes with one batch, and 340 with five.
 const PRODUCER_BYTES: usize = 256;
 
-/// The total of a node.
+/// The memory of the producer state of all logs on a node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProducerMemory(Arc<AtomicUsize>);
 
@@ -15,7 +15,7 @@ impl ProducerMemory {
         self.0.load(Ordering::Relaxed) * PRODUCER_BYTES
     }
 
-    /// The share of a new log.
+    /// Returns an empty charge for a new log.
     pub(crate) fn new_charge(&self) -> ProducerCharge {
         ProducerCharge {
             memory: self.clone(),
@@ -24,7 +24,7 @@ impl ProducerMemory {
     }
 }
 
-/// The share of one log, which is released with it.
+/// One log's share of the producer memory, which is released when the log is dropped.
 #[derive(Debug)]
 pub(crate) struct ProducerCharge {
     memory: ProducerMemory,

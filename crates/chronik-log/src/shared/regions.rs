@@ -5,18 +5,19 @@ use std::collections::BTreeMap;
 use chronik_io::fs::File;
 use tokio::sync::watch;
 
-/// The loans of all logs that are out.
+/// The zero-copy reads in flight, over all logs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FileRegions(watch::Sender<Out>);
 
 #[derive(Debug, Default)]
 struct Out {
     all: usize,
-    /// By [`File::identity`], because names change and are used again; no entry is 0.
+    /// The number of reads for each file; no entry is 0. The key is [`File::identity`], because file names change and
+    /// are reused.
     of_file: BTreeMap<u64, usize>,
 }
 
-/// Counts a loan until it is dropped.
+/// Counts one zero-copy read as in flight until the ticket is dropped.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     regions: FileRegions,
@@ -24,7 +25,7 @@ pub(crate) struct Ticket {
 }
 
 impl FileRegions {
-    /// `None` if `max` are out.
+    /// Registers a zero-copy read of `file`. Returns `None` if `max` reads are already in flight.
     pub(crate) fn ticket(&self, file: u64, max: usize) -> Option<Ticket> {
         let is_given = self.0.send_if_modified(|out| {
             let has_room = out.all < max;
@@ -38,12 +39,13 @@ impl FileRegions {
         is_given.then(|| Ticket { regions, file })
     }
 
-    /// What is ready when no loan of a file is out any more; `None` if none is.
+    /// Returns a future that completes when `file` has no more zero-copy reads in flight, or `None` if it has none now.
     pub(crate) fn of(&self, file: &dyn File) -> Option<impl Future<Output = ()> + use<>> {
         let (file, mut out) = (file.identity()?, self.0.subscribe());
         let is_lent = out.borrow().of_file.contains_key(&file);
         is_lent.then_some(async move {
-            // Tickets are senders: without any there is no loan either.
+            // The error is ignored: each ticket holds a sender, so a closed channel also means that no read is in
+            // flight.
             let _ = out.wait_for(|out| !out.of_file.contains_key(&file)).await;
         })
     }

@@ -1,6 +1,6 @@
-//! The remover's part of the shared state: renames what is deleted, and queues it for removal.
+//! The remover's part of the shared state: renames deleted files and directories, and queues them for removal.
 //!
-//! A new log may have the name of a deleted one, and waits until that directory is renamed.
+//! A new log may have the same name as a deleted log. It then waits until the old directory is renamed.
 //!
 //! overlayfs refuses to rename a directory that comes from a container image. Such a directory is deleted in place, or
 //! else moved file by file. Absent: a crash during that move leaves the files in two directories.
@@ -26,15 +26,15 @@ pub(crate) struct RemoverState<L> {
     layout: Layout,
     work: Notify,
     deletions: Mutex<Vec<Deletion>>,
-    /// By directory name.
+    /// The renames in progress, by directory name.
     renaming: Mutex<BTreeMap<String, Renaming<L>>>,
     /// Deleted directories that the journal need not remember any more.
     gone: Mutex<Vec<String>>,
-    /// The reads that the remover waits for.
+    /// The zero-copy reads that the remover waits for.
     pub(crate) regions: FileRegions,
 }
 
-/// A log that refuses appends while a deleted log still has its directory.
+/// A log that rejects appends while a deleted log still occupies its directory.
 pub(crate) trait WaitsForDirectory {
     fn wait_for_directory(&self);
 
@@ -61,8 +61,8 @@ impl<L: WaitsForDirectory> RemoverState<L> {
         self.work.notified().await;
     }
 
-    /// Gives a partition's directory an unused name of Kafka's form: its own, 32 digits,
-    /// the suffix; at most 255 bytes. `None` if there is no directory.
+    /// Renames a partition's directory to an unused name in Kafka's format: the old name, 32 hex digits and the suffix,
+    /// in at most 255 bytes. Returns the new name, or `None` if the directory does not exist.
     pub(crate) fn rename_aside(
         &self,
         dir_name: &str,
@@ -97,8 +97,8 @@ impl<L: WaitsForDirectory> RemoverState<L> {
         }
     }
 
-    /// Renames a deleted partition's directory and leaves its removal to the remover. A log
-    /// that waits for the name may go on.
+    /// Renames a deleted partition's directory and leaves its removal to the remover. A log that waits for the name can
+    /// then continue.
     pub(crate) fn rename_for_deletion(&self, dir_name: &str) -> Result<(), FileError> {
         let was = dir_name.to_owned();
         match self.rename_with(dir_name, "-delete", |disk, from, to| disk.rename(from, to)) {
@@ -107,13 +107,14 @@ impl<L: WaitsForDirectory> RemoverState<L> {
                 was: Some(was),
             }),
             Ok(None) => self.add_gone(vec![was]),
-            // The longer name needs a directory block. The journal keeps the deletion until the
-            // next start, because this removal is not synced.
+            // The rename can fail on a full disk, because the longer name needs a directory block. The directory is
+            // then removed in place. This removal is not synced, so the journal keeps the deletion until the next
+            // start.
             Err(error)
                 if error.is_out_of_space() || error.source.kind() == ErrorKind::CrossesDevices =>
             {
                 match self.remove_directory(dir_name) {
-                    // The next start, or a new log of this name, removes what is left.
+                    // The next start, or a new log with this name, removes the remaining files.
                     Err(error) if error.lacks_descriptor() => {}
                     removed => unless_refused(removed)?,
                 }
@@ -129,7 +130,7 @@ impl<L: WaitsForDirectory> RemoverState<L> {
         let failed = |e| FileError::new("remove", &dir, e);
         for entry in disk.list(&dir).map_err(failed)? {
             match disk.remove_file(&dir.join(entry.name)) {
-                // The remover has taken a deleted segment meanwhile.
+                // The remover has removed a deleted segment in the meantime.
                 Err(e) if e.kind() == ErrorKind::NotFound => {}
                 removed => removed.map_err(failed)?,
             }
@@ -137,7 +138,7 @@ impl<L: WaitsForDirectory> RemoverState<L> {
         disk.remove_dir(&dir).map_err(failed)
     }
 
-    /// A deleted log never had a directory.
+    /// Completes the deletion of a log that never had a directory.
     pub(crate) fn has_no_directory(&self, dir_name: &str) {
         self.add_gone(vec![dir_name.to_owned()]);
         self.directory_renamed(dir_name);
@@ -158,8 +159,8 @@ impl<L: WaitsForDirectory> RemoverState<L> {
         }
     }
 
-    /// A partition is being deleted: until its directory is renamed, a log of the same name may
-    /// not be written to.
+    /// Records that a partition is being deleted. Until its directory is renamed, a log with the same name may not be
+    /// written to.
     pub(crate) fn start_renaming(&self, dir_name: &str) {
         self.renaming
             .lock()
@@ -188,7 +189,7 @@ impl<L: WaitsForDirectory> RemoverState<L> {
         std::mem::take(&mut *self.deletions.lock())
     }
 
-    /// Notes partition directories whose old name is durably gone.
+    /// Records partition directories whose old name has been removed durably.
     pub(crate) fn add_gone(&self, dir_names: Vec<String>) {
         self.gone.lock().extend(dir_names);
     }
@@ -198,7 +199,7 @@ impl<L: WaitsForDirectory> RemoverState<L> {
     }
 }
 
-/// Renames a directory of files, also where the filesystem renames only files.
+/// Renames a directory of files. If the filesystem cannot rename the directory, the files are moved one by one.
 pub(crate) fn move_directory(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
     match disk.rename(from, to) {
         Err(error) if error.kind() == ErrorKind::CrossesDevices => {}
@@ -207,7 +208,7 @@ pub(crate) fn move_directory(disk: &dyn Disk, from: &Path, to: &Path) -> io::Res
     disk.create_dir_all(to)?;
     for entry in disk.list(from)? {
         match disk.rename(&from.join(&entry.name), &to.join(&entry.name)) {
-            // The remover has taken a deleted segment meanwhile.
+            // The remover has removed a deleted segment in the meantime.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             moved => moved?,
         }
@@ -218,10 +219,10 @@ pub(crate) fn move_directory(disk: &dyn Disk, from: &Path, to: &Path) -> io::Res
 /// How many deletions are about to rename a directory, and the log that waits for its name.
 type Renaming<L> = (u32, Option<Arc<L>>);
 
-/// Something renamed that is to be removed in the background.
+/// A renamed file or directory that is to be removed in the background.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Deletion {
-    /// A partition's directory below the root, and the name it had.
+    /// A partition's directory below the root, and its name before the rename.
     Directory {
         renamed: String,
         was: Option<String>,

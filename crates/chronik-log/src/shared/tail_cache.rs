@@ -1,6 +1,8 @@
-//! A ring buffer with the latest small batches of all logs. Each log remembers where its own are (`log/read/tail.rs`).
+//! A ring buffer with the latest small batches of all logs. Each log remembers the slots of its own batches
+//! (`log/read/tail.rs`).
 //!
-//! New batches overwrite the oldest ones, so the size is fixed and nothing needs to be evicted. The lock is a leaf.
+//! New batches overwrite the oldest ones, so the size is fixed and nothing needs to be evicted. No other lock is taken
+//! while the ring's lock is held.
 
 use chronik_io::sync::RwLock;
 
@@ -57,7 +59,7 @@ impl TailCache {
         Some(slot)
     }
 
-    /// Copies the batches one after the other. `None` if any was overwritten.
+    /// Returns the concatenated batches of the slots, or `None` if any of them was overwritten.
     pub(crate) fn load(&self, slots: impl Iterator<Item = Slot> + Clone) -> Option<Vec<u8>> {
         let mut batches = Vec::with_capacity(slots.clone().map(|slot| slot.len).sum());
         let ring = self.ring.read();
@@ -75,7 +77,7 @@ impl TailCache {
     }
 }
 
-/// Without the bytes, which are users' records.
+/// Omits the bytes, because they are users' records.
 impl std::fmt::Debug for TailCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("TailCache")

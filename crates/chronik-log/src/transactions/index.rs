@@ -30,13 +30,13 @@ const LOAD_BYTES: usize = 64 * BLOCK_BYTES;
 /// A transaction that wrote records to a partition and was aborted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AbortedTransaction {
-    /// Its producer.
+    /// The transaction's producer.
     pub producer_id: ProducerId,
-    /// The offset of its first record.
+    /// The offset of the transaction's first record.
     pub first_offset: Offset,
-    /// The offset of its marker.
+    /// The offset of the transaction's marker.
     pub last_offset: Offset,
-    /// No transaction that ends later began below this offset.
+    /// The last stable offset after the marker: no transaction that ends later began below this offset.
     pub last_stable_offset: Offset,
 }
 
@@ -51,7 +51,7 @@ impl AbortedTransaction {
         bytes
     }
 
-    /// `None` unless the bytes are one plausible entry.
+    /// Returns `None` unless the bytes are exactly one plausible entry.
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         if bytes.len() != ENTRY_BYTES || bytes.get_i16() != 0 {
             return None;
@@ -76,11 +76,11 @@ pub(crate) struct IndexDigest {
     pub(crate) entries: u32,
     /// The offset of the last entry's marker.
     pub(crate) last_offset: Offset,
-    /// For each entry in turn: the CRC-32C of the value so far (0 at first) and the entry.
+    /// A chained checksum: for each entry in turn, the CRC-32C of the previous value (0 at first) and the entry.
     pub(crate) crc: u32,
 }
 
-/// What memory holds of [`BLOCK_ENTRIES`] entries that are in the file.
+/// The in-memory summary of [`BLOCK_ENTRIES`] entries that are in the file.
 #[derive(Clone, Copy, Debug)]
 struct Block {
     first_offset_min: Offset,
@@ -96,7 +96,7 @@ pub(crate) struct TransactionIndex {
     blocks: Vec<Block>,
     /// The entries after the blocks.
     tail: Vec<AbortedTransaction>,
-    /// How many of the tail are in the file.
+    /// The number of entries of `tail` that are in the file.
     tail_written: usize,
     digest: IndexDigest,
     /// Whether the file was written since its last sync.
@@ -149,7 +149,7 @@ impl TransactionIndex {
         Ok(index)
     }
 
-    /// Removes what the file has after the entries that were loaded.
+    /// Truncates the file after the entries that were loaded.
     pub(crate) fn truncate_file(&self, disk: &dyn Disk) -> Result<(), FileError> {
         let Some(file) = open_if_there(disk, &self.path, OpenMode::ReadWrite)? else {
             return Ok(());
@@ -175,7 +175,7 @@ impl TransactionIndex {
         self.tail.push(entry);
     }
 
-    /// Whether the last push has filled a block, which a flush then takes out of memory.
+    /// Whether the last push has filled a block, which the next flush drops from memory.
     pub(crate) fn has_filled_block(&self) -> bool {
         self.tail.len().is_multiple_of(BLOCK_ENTRIES)
     }
@@ -214,12 +214,13 @@ impl TransactionIndex {
         self.is_dirty.then(|| self.path.clone())
     }
 
-    /// The caller syncs the file, or ends the process.
+    /// Marks the file as synced. The caller must sync it, or else end the process.
     pub(crate) fn set_clean(&mut self) {
         self.is_dirty = false;
     }
 
-    /// Adds what this index has for a search. Returns true if later segments can have nothing more.
+    /// Adds this index's matching entries and blocks to `search`. Returns true if later segments cannot have further
+    /// matches.
     pub(crate) fn search(&self, search: &mut AbortedSearch) -> bool {
         let offsets = &search.offsets;
         let first = (self.blocks).partition_point(|block| block.last_offset < offsets.start);
@@ -241,7 +242,7 @@ impl TransactionIndex {
         (self.blocks.len() * BLOCK_BYTES + self.tail_written * ENTRY_BYTES) as u64
     }
 
-    /// The whole tail is in the file, so its full blocks leave memory.
+    /// Records that the whole tail is in the file, and replaces its full blocks in memory with their summaries.
     fn note_written(&mut self) {
         let whole = self.tail.len() - self.tail.len() % BLOCK_ENTRIES;
         for entries in self.tail[..whole].chunks(BLOCK_ENTRIES) {
@@ -284,7 +285,7 @@ impl AbortedSearch {
         !self.unread.is_empty()
     }
 
-    /// The transactions in the order of their first offsets. `None` if a file is missing or corrupt.
+    /// Returns the transactions in the order of their first offsets, or `None` if a file is missing or corrupt.
     pub(crate) fn finish(
         mut self,
         disk: &dyn Disk,

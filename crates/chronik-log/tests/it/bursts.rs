@@ -1,4 +1,4 @@
-//! Bursts that the journal absorbs, and the files that it takes for them.
+//! Write bursts that the journal absorbs, and the extra journal files that it allocates for them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn absorbing() -> LogManagerOptions {
     }
 }
 
-/// Appends of 20 KB, each awaited, with this interval.
+/// Appends batches of 20 KB. After each one, waits until it is durable and then sleeps for `interval_ms`.
 async fn load(log: &Arc<PartitionLog>, appends: usize, interval_ms: u64) {
     for _ in 0..appends {
         log.durable(write(log, 1, &VALUE).last_offset.next()).await;
@@ -38,13 +38,13 @@ async fn fresh(world: &SimWorld, config: LogConfig) -> (LogManager, Arc<Partitio
     (manager, log.unwrap())
 }
 
-/// A node that has had a burst, and a pause after it.
+/// Returns a node whose journal has grown during a burst, followed by a pause.
 async fn grown(world: &SimWorld, config: LogConfig) -> (LogManager, Arc<PartitionLog>) {
     let (manager, log) = fresh(world, config).await;
     load(&log, 50, 10).await;
     sleep(A_WHILE).await;
     assert!(manager.stats().journal_files_bytes >= BURST_BYTES);
-    // The first appends show that a burst has begun.
+    // The node needs the first appends to detect that a new burst has begun.
     load(&log, 3, 10).await;
     (manager, log)
 }

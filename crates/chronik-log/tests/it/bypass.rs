@@ -12,7 +12,7 @@ use crate::support::*;
 static LARGE: [u8; 20_000] = [7; 20_000];
 const A_WHILE: Duration = Duration::from_secs(1);
 
-/// The logs `large-0` and `small-0`, with a journal that knows them and has a file to switch to.
+/// Returns the logs `large-0` and `small-0`. The journal has recorded their creation, and has a free file to switch to.
 async fn two_logs(world: &SimWorld) -> (LogManager, [Arc<PartitionLog>; 2]) {
     let options = LogManagerOptions {
         bypass_bytes: Some(16 << 10),
@@ -111,7 +111,7 @@ async fn a_truncation_during_the_sync_follows_the_appends_into_the_journal() {
     assert!(read_all(&*after_power_cut(&world).await) == written);
 }
 
-/// Each append is below the size for the bypass, but together they keep a slow disk busy.
+/// Each append is below the size threshold of the bypass, but together the appends saturate a slow disk.
 #[tokio::test(start_paused = true)]
 async fn a_saturated_disk_tries_the_segments_and_a_power_cut_at_any_change_loses_nothing() {
     let sync = Duration::from_millis(30);
@@ -129,7 +129,8 @@ async fn a_saturated_disk_tries_the_segments_and_a_power_cut_at_any_change_loses
             manager.flush().await;
         }
         let share = manager.stats().bypassed_bytes * 100 / (rounds * 24_000);
-        // Two syncs per commit are slower than one on this disk.
+        // On this disk two syncs per commit are slower than one, so only a small share of the bytes bypasses the
+        // journal.
         assert!(
             rounds < 40 || (1..40).contains(&share),
             "{share} % of {rounds} rounds"

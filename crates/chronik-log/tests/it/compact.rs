@@ -1,4 +1,4 @@
-//! Compaction of whole logs: what stays, what is forgotten, what a restart finds.
+//! Compaction of whole logs: which records are kept, which are dropped, and the state after a restart.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
 use crate::paused_disk::PausedDisk;
 use crate::support::*;
 
-/// By offset: key and value.
+/// The key and value of each record, by offset.
 pub(crate) type Records = BTreeMap<i64, (String, Option<String>)>;
 
 pub(crate) fn compacted() -> LogConfig {
@@ -30,7 +30,7 @@ pub(crate) fn compacted() -> LogConfig {
     }
 }
 
-/// The cleaner runs only when asked.
+/// Returns options with which the cleaner runs only when the test calls it.
 pub(crate) fn by_hand() -> LogManagerOptions {
     LogManagerOptions {
         cleaner_enable: false,
@@ -107,8 +107,8 @@ fn last_of_each(records: &Records) -> Records {
         .collect()
 }
 
-/// I11: what is there was written, and of each key written the last record is there, or it was a
-/// tombstone and nothing of the key is there.
+/// Checks I11: every record in `found` was written, and each written key either has its last record in `found`, or
+/// ended in a tombstone and has no record in `found`.
 pub(crate) fn is_compaction_of(found: &Records, written: &Records) -> bool {
     let genuine = found
         .iter()
@@ -161,7 +161,7 @@ async fn the_last_record_of_every_key_stays_across_passes_and_restarts() {
         let found = records_of(&read_all(&log));
         assert_eq!(found, expected);
         assert_eq!(clean(&manager).await, None, "nothing is dirty any more");
-        // From any offset the next record that is there follows.
+        // A read from any offset continues with the next remaining record.
         for from in 0..600 {
             let rest = records_of(&read_from(&log, Offset::new(from)));
             let rest: Vec<_> = rest.keys().filter(|offset| **offset >= from).collect();
@@ -198,7 +198,7 @@ async fn what_kafka_reads_of_a_compacted_log_is_whole() {
     fill(&log, 300, &mut Records::new());
     manager.checkpoint().await.unwrap();
     clean(&manager).await.unwrap();
-    // What the first pass made small the second makes one.
+    // The second compaction merges the segments that the first one shrank.
     fill(&log, 20, &mut Records::new());
     manager.checkpoint().await.unwrap();
     let before = log.segments().len();
@@ -285,7 +285,7 @@ async fn a_producers_sequence_survives_the_loss_of_all_its_records() {
         "kept without records"
     );
     assert_eq!((header.producer_id, header.base_sequence), (9, 1));
-    // Without any snapshot, the log itself must tell.
+    // Without a snapshot, recovery must rebuild the producer's state from the log.
     drop((manager, log));
     for entry in std::fs::read_dir(world.file("t-0")).unwrap() {
         let path = entry.unwrap().path();
@@ -337,7 +337,7 @@ async fn keys_that_do_not_fit_cost_further_rewrites_only_beyond_sixteen_times_th
         let (manager, _) = world.open_with(with_key_map(map_bytes)).await;
         let log = create(&manager, Durability::QuorumFsync, compacted());
         let (mut written, mut from) = (Records::new(), Offset::ZERO);
-        // The second time, some records of the clean part are superseded and others are not.
+        // In the second round, some records of the clean part are superseded and others are not.
         for count in [3000, 1500] {
             let closed = fill_table(&log, count, &mut written);
             manager.checkpoint().await.unwrap();
@@ -455,7 +455,7 @@ async fn a_damaged_segment_stops_the_compaction_of_its_partition_alone() {
     assert_eq!(*world.ended.lock().unwrap(), []);
 }
 
-/// Stored while nothing had to be opened, with a checksum that fits: no damage of the disk.
+/// The batch was stored without being decompressed, and its checksum matches, so this is not disk corruption.
 #[tokio::test(start_paused = true)]
 async fn a_batch_that_cannot_be_opened_stays_and_the_rest_is_compacted() {
     let world = SimWorld::new();
@@ -482,7 +482,7 @@ async fn a_batch_that_cannot_be_opened_stays_and_the_rest_is_compacted() {
     assert_eq!(log.compaction().uncleanable, None);
     let end = log.offsets().log_end;
     let first = log.read(Offset::ZERO, 1, end, true).unwrap().batches;
-    // The log has given it its place: what follows base offset and epoch is as it was sent.
+    // The append has set the base offset and the leader epoch; the remaining bytes are as they were sent.
     assert_eq!(first[21..], kept[21..]);
     let rest = records_of(&read_from(&log, Offset::new(3)));
     assert!(is_compaction_of(&rest, &written));
@@ -531,7 +531,7 @@ async fn a_full_disk_puts_a_compaction_off_and_loses_nothing() {
     assert_eq!(*world.ended.lock().unwrap(), []);
 }
 
-/// The metadata log must never meet a full disk.
+/// Compaction leaves free space, because the metadata log must never run into a full disk.
 #[tokio::test(start_paused = true)]
 async fn a_compaction_leaves_the_disk_its_reserve() {
     let world = SimWorld::new();
@@ -556,7 +556,7 @@ async fn a_compaction_leaves_the_disk_its_reserve() {
     assert!(clean(&manager).await.is_some(), "it is not given up");
 }
 
-/// Nobody asks for it: a segment is closed, a checkpoint covers it, the cleaner comes.
+/// The test does not call the cleaner: it starts once a segment is closed and a checkpoint covers that segment.
 #[tokio::test(start_paused = true)]
 async fn the_cleaner_comes_by_itself_once_enough_is_dirty() {
     let world = SimWorld::new();
@@ -564,7 +564,7 @@ async fn the_cleaner_comes_by_itself_once_enough_is_dirty() {
     let log = create(&manager, Durability::QuorumFsync, compacted());
     let mut written = Records::new();
     fill(&log, 200, &mut written);
-    // Nothing but the backoff's timer asks for the checkpoint that a quiet log needs.
+    // The log is idle, so only the cleaner's backoff timer requests the checkpoint that compaction needs.
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(log.compaction().last_run.is_some());
     assert!(log.compaction().dirty_percent() == 0);
@@ -599,7 +599,7 @@ async fn a_compaction_keeps_to_its_bytes_per_second() {
     );
 }
 
-/// Batch by batch, so that each is looked for in an index.
+/// Reads the log one batch at a time, so that each batch is looked up in an index.
 fn read_each_batch(log: &PartitionLog) -> Bytes {
     let end = log.offsets().log_end;
     let (mut from, mut out) = (Offset::ZERO, BytesMut::new());
@@ -612,8 +612,7 @@ fn read_each_batch(log: &PartitionLog) -> Bytes {
     out.freeze()
 }
 
-/// A reader that goes on while segments are replaced under it sees offsets in order and the last
-/// record of every key.
+/// A reader that keeps reading while segments are replaced sees the offsets in order, and the last record of every key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_go_on_while_segments_are_replaced() {
     let world = RealWorld::new();
@@ -652,7 +651,7 @@ async fn a_batch_larger_than_a_segment_is_refused() {
     ));
 }
 
-/// What may come while a compaction writes, syncs and renames.
+/// A change of the log that may happen while a compaction writes, syncs and renames.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Change {
     LogStart,
@@ -661,8 +660,8 @@ enum Change {
     Delete,
 }
 
-/// Syncs of the log's files take a second each, so a pass takes a while, and the change comes at
-/// every half second of it.
+/// Each sync of the log's files takes a second, so that a pass is slow. The test tries the change at every half second
+/// of the pass.
 #[tokio::test(start_paused = true)]
 async fn what_comes_during_a_compaction_leaves_a_log_that_a_crash_does_not_change() {
     for change in [
@@ -677,8 +676,8 @@ async fn what_comes_during_a_compaction_leaves_a_log_that_a_crash_does_not_chang
     }
 }
 
-/// What can be read from the log's start on. Of a log cut within what compaction thinned out
-/// nothing may be left, and its end lies further on.
+/// Returns the records from the log start offset on. A log that was truncated inside a compacted range may have no
+/// records left, although its end offset is above its start.
 fn readable(log: &PartitionLog) -> Records {
     let offsets = log.offsets();
     let read = log.read(offsets.log_start, 1 << 20, offsets.log_end, true);
@@ -735,7 +734,8 @@ async fn change_during_compaction(change: Change, after: Duration) {
     );
     let before = (change != Change::Delete).then(|| {
         let found = readable(&log);
-        // What a truncation took away may have superseded what compaction had dropped.
+        // The truncated records may have superseded records that compaction dropped, so I11 is not checked after a
+        // truncation.
         if change != Change::Truncate {
             assert!(
                 is_compaction_of(&found, &written),
@@ -758,7 +758,8 @@ async fn change_during_compaction(change: Change, after: Duration) {
     assert_eq!(found, before, "{change:?} after {after:?}");
 }
 
-/// It has found the segment, and before it looks into the index both are replaced.
+/// The reader has found the segment, and compaction replaces the segment and its index before the reader opens the
+/// index.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reader_that_a_compaction_overtakes_looks_again() {
     let world = RealWorld::new();
@@ -770,7 +771,7 @@ async fn a_reader_that_a_compaction_overtakes_looks_again() {
     let mut written = Records::new();
     fill(&log, 100, &mut written);
     manager.checkpoint().await.unwrap();
-    // The end of the last closed segment: most of it stays.
+    // The read starts at the end of the last closed segment, where compaction keeps most records.
     let active = log.segments().last().unwrap().base_offset;
     let from = Offset::new(active.get() - 1);
     let (comes, go_on) = disk.hold_next();
@@ -856,14 +857,14 @@ async fn a_log_that_is_compacted_and_deleted_from_loses_its_oldest_segments_too(
     let start = log.offsets().log_start;
     assert!(start > cleaned, "what was compacted is gone");
     assert!(log.size_bytes() < 6000 + 4096);
-    // The dirty part begins where the log does.
+    // The dirty part now begins at the log start offset.
     let run = clean(&manager).await.unwrap();
     assert_eq!(run.from, start);
     let found = records_of(&read_all(&log)).split_off(&start.get());
     assert!(is_compaction_of(&found, &written.split_off(&start.get())));
 }
 
-/// As a log taken over from Kafka has it: the transactions' data and markers, by producer id.
+/// The test appends transactional data and markers by producer id, as they appear in a log taken over from Kafka.
 #[tokio::test]
 async fn aborted_data_goes_and_nothing_above_an_open_transaction_is_touched() {
     let world = RealWorld::new();

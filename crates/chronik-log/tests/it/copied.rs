@@ -1,4 +1,4 @@
-//! Copies of compacted logs: what a follower makes of the gaps.
+//! Replicas of compacted logs: how a follower handles the offset gaps.
 
 use chronik_protocol::{BatchIter, without_records};
 use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};

@@ -1,7 +1,6 @@
-//! Random operations, a power cut at a random moment, recovery (which may be cut off too), and
-//! again. After each recovery every log must be exactly what it was after one of its operations,
-//! and not before the last one that was acknowledged. One log is compacted: it must be a compaction
-//! of what it was after one of its operations (I11).
+//! Runs random operations, a power cut at a random moment, and a recovery (which may be interrupted too), in several
+//! rounds. After each recovery, every log must be exactly in its state after one of its operations, no earlier than the
+//! last acknowledged one. One log is compacted: it must be a compaction of such a state (I11).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +18,7 @@ use crate::compact::{is_compaction_of, keyed, records_of};
 use crate::support::*;
 
 const PARTITIONS: usize = 5;
-/// The one that is compacted; its records have keys.
+/// The partition that is compacted; its records have keys.
 const COMPACTED: usize = 4;
 
 #[derive(Clone, Debug)]
@@ -59,7 +58,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => partition.clone().prop_map(|partition| Op::Reset { partition }),
         2 => (partition.clone(), 0..=10_u8).prop_map(|(partition, part)| Op::LogStart { partition, part }),
         1 => partition.prop_map(|partition| Op::Delete { partition }),
-        // Enough for segments of it to be closed.
+        // The compacted partition gets extra appends, so that some of its segments are closed.
         6 => (1..4_u8, 1..5_u8, 1..1500_u16).prop_map(
             |(batches, records, bytes)| Op::Append { partition: COMPACTED, batches, records, bytes }
         ),
@@ -69,12 +68,13 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// A log at one moment: its start and its batches; `None` before it was created or once deleted.
+/// The state of a log at one moment: its start offset and its batches. `None` before its creation or after its
+/// deletion.
 type Moment = Option<(i64, Vec<(i64, i64, Bytes)>)>;
 
 #[derive(Default)]
 struct Model {
-    /// What each partition was after each operation; the first is the last acknowledged.
+    /// The state of each partition after each operation, beginning with the last acknowledged state.
     logs: BTreeMap<usize, Vec<Moment>>,
 }
 
@@ -93,7 +93,7 @@ impl Model {
             .push(moment);
     }
 
-    /// Everything up to now is durable.
+    /// Marks all operations on the partition so far as durable.
     fn acknowledge(&mut self, partition: usize) {
         if let Some(moments) = self.logs.get_mut(&partition) {
             let last = moments.pop();
@@ -149,7 +149,7 @@ fn observed(log: &PartitionLog) -> Moment {
     Some((offsets.log_start.get(), batches))
 }
 
-/// Drops batches wholly below the start: those may or may not be readable no more.
+/// Drops the batches that lie wholly below the log start offset, because they may or may not still be readable.
 fn visible(moment: &Moment) -> Moment {
     moment.as_ref().map(|(start, batches)| {
         (
@@ -163,7 +163,7 @@ fn visible(moment: &Moment) -> Moment {
     })
 }
 
-/// Whether `found` may be what `moment` became; the compacted log has lost records.
+/// Whether `found` matches `moment`, allowing for the records that compaction removes from the compacted log.
 fn agree(partition: usize, moment: &Moment, found: &Moment) -> bool {
     let (moment, found) = (visible(moment), visible(found));
     let (Some(was), Some(is)) = (&moment, &found) else {
@@ -210,7 +210,7 @@ fn config(partition: usize) -> LogConfig {
 
 struct Node {
     manager: LogManager,
-    /// How often each partition's topic was created; part of its identity.
+    /// How often each partition's topic was created, which is part of its topic id.
     lives: BTreeMap<usize, u8>,
     disk: SimDisk,
 }
@@ -269,11 +269,12 @@ impl Node {
                 };
                 let mut to = (end_of(&Some((start, batches.clone()))) - i64::from(back)).max(start);
                 if partition == COMPACTED {
-                    // In a gap that compaction left, the log would end where no batch does.
+                    // Truncates only within the active segment, because a truncation inside a compaction gap would
+                    // leave a log end that no batch ends at.
                     let active = log.segments().last().map_or(0, |s| s.base_offset.get());
                     to = to.max(active + 1);
                 }
-                // A batch goes whole, and the log's start goes down with it.
+                // Truncation removes whole batches, and lowers the log start offset if a removed batch contained it.
                 let mut start = start;
                 while batches.last().is_some_and(|batch| batch.1 > to) {
                     start = batches.pop().map_or(start, |batch| start.min(batch.0));
@@ -345,7 +346,7 @@ impl Node {
         };
         let key = log.key().clone();
         let run = self.manager.clean(key.topic_id, key.partition).await;
-        // Another task may have met the cut.
+        // Another task may have triggered the power cut.
         if matches!(run, Ok(Some(_))) && !self.disk.is_stopped() {
             let (before, after) = (model.now(COMPACTED), observed(&log));
             assert!(
@@ -358,7 +359,7 @@ impl Node {
         }
     }
 
-    /// Compares every log with the model and starts the model over from what was found.
+    /// Compares every log with the model, and resets the model to the state that was found.
     fn compare(&mut self, model: &mut Model) {
         for partition in 0..PARTITIONS {
             let life = *self.lives.entry(partition).or_insert(1);
@@ -391,7 +392,7 @@ impl Node {
     }
 }
 
-/// Records over a few keys, some of them tombstones.
+/// Returns a batch of records over a few keys, some of them tombstones.
 fn keyed_batch(n: u8, records: u8, bytes: u16) -> BytesMut {
     let records: Vec<_> = (0..u16::from(records))
         .map(|i| {
@@ -424,7 +425,8 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
     let rng = Rng::seeded(seed);
     // In two runs of three, all appends or the larger ones bypass the journal.
     let bypass_bytes = [None, Some(1), Some(3000)][(seed % 3) as usize];
-    // In every other run, any load is a burst, and a start with a few appends to redo copies none of them.
+    // In every other run, any load counts as a burst, and even a few appends to redo are too many for recovery to copy
+    // to a new journal file.
     let options = || match seed / 3 % 2 {
         0 => LogManagerOptions {
             bypass_bytes,
@@ -467,7 +469,7 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
         lives = std::mem::take(&mut node.lives);
         drop(node);
         world.disk.crash(&rng);
-        // Recovery is cut off too, at some point or not at all.
+        // A second power cut may interrupt the recovery.
         world.disk.crash_after_ops(crash_recovery_at);
         let env = world.env();
         tokio::select! {
@@ -594,7 +596,7 @@ async fn a_journal_cut_at_every_byte_of_its_tail_gives_the_state_after_some_oper
         let matches = |moment: &Vec<Moment>| {
             moment.iter().zip(&visible).all(|(moment, found)| {
                 crate::crash::visible(moment) == *found
-                    // A creation is a record of its own.
+                    // A log's creation is a separate journal record, so the log may exist and be empty.
                     || (moment.is_none() && *found == Some((0, Vec::new())))
             })
         };

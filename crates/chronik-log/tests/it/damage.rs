@@ -1,4 +1,4 @@
-//! Corrupt segments: every changed byte is found, never read, and repaired from another replica.
+//! Corrupt segments: every changed byte is detected, is never returned by a read, and is repaired from another replica.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl Replica {
         }
     }
 
-    /// Compacts the log, and returns up to where.
+    /// Compacts the log, and returns the offset up to which it was compacted.
     async fn clean(&self) -> Offset {
         let key = self.log.key();
         let run = self.manager.clean(key.topic_id, key.partition).await;
@@ -224,7 +224,7 @@ async fn replicas_that_were_compacted_differently_repair_each_other() {
             records.extend(records_of(&read.batches));
             from = read.next_offset;
         }
-        // The records that superseded those of the range follow by replication.
+        // The later records, which superseded records of the repaired range, would arrive by replication.
         records.extend(
             written
                 .range(end.get()..)
@@ -295,7 +295,7 @@ async fn an_epoch_that_is_out_of_order_does_not_discredit_the_checkpoint() {
         let damaged = Replica::plain().await.restart().await;
         damaged.damage(segment, |bytes| bytes[batch * batch_bytes() + byte] ^= mask);
         let damaged = damaged.restart().await;
-        // The repair names the history that it accepts by these.
+        // A repair uses these epochs to specify which log history it accepts.
         assert_eq!(damaged.log.epochs(), intact.log.epochs());
         scrub(&damaged.log);
         assert_eq!(damaged.log.findings().len(), 1);
@@ -378,7 +378,8 @@ async fn a_value_that_a_repair_brings_back_is_compacted_away_again() {
 
 #[tokio::test(start_paused = true)]
 async fn compacted_segments_outlive_the_loss_of_the_checkpoint_that_allowed_their_compaction() {
-    // The recovery point is in the first or a later segment of a group; in `quorum-memory` at its start.
+    // The recovery point is in the first or a later segment of a group that compaction merges. With `quorum-memory`, it
+    // is at the start of the segment.
     for (class, batches) in [
         (Durability::QuorumMemory, 30),
         (Durability::QuorumFsync, 30),

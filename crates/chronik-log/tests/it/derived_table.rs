@@ -1,4 +1,5 @@
-//! Every derived file with every kind of damage: the log answers as if nothing had happened.
+//! Applies every kind of damage to every derived file, and checks that the log returns the same results as without the
+//! damage.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -35,10 +36,10 @@ const FILES: [&str; 13] = [
 enum Damage {
     Missing,
     Empty,
-    /// A valid file that lacks something.
+    /// A valid file that lacks some entries.
     Stale,
     Garbage,
-    /// Well-formed, with a wrong number.
+    /// A well-formed file with a wrong number in it.
     Plausible,
 }
 
@@ -58,7 +59,7 @@ fn config() -> LogConfig {
     }
 }
 
-/// Rises, but for a peak in the second half of each segment.
+/// Returns the timestamp of batch `n`. Timestamps ascend, except for a peak in the second half of each segment.
 fn timestamp(n: i32) -> i64 {
     i64::from(n * 10 + if n % 26 == 14 { 5000 } else { 0 })
 }
@@ -175,7 +176,7 @@ async fn probed(world: &SimWorld, probe: Probe) -> String {
     let key = key("orders", 0);
     let log = manager.get(key.topic_id, key.partition).unwrap();
     log.set_config(config());
-    // A node that exits never answers.
+    // The timeout is needed because the probe never returns if the node exits.
     let answers = tokio::time::timeout(Duration::from_secs(3600), answers(&manager, &log, probe));
     answers.await.unwrap_or_default()
 }
@@ -208,7 +209,7 @@ async fn a_scrub_rebuilds_every_damaged_index_once() {
 async fn a_shortened_time_index_of_a_long_active_segment_hides_no_timestamp() {
     let (world, _) = stopped().await;
     spoil(&world, FILES[3], Damage::Stale, &[]).await;
-    // The peak timestamp is at batch 66; the start reads only the batches after it.
+    // The peak timestamp is at batch 66, and recovery reads only the batches after it.
     let mut options = options();
     options.index_sync_bytes = 100;
     let (manager, _) = world.open_with(options).await;

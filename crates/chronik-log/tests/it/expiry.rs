@@ -11,10 +11,10 @@ use chronik_types::{Durability, LeaderEpoch};
 
 use crate::support::*;
 
-/// So many producers fit into the memory budget.
+/// The number of producers that fit into the memory budget.
 const PRODUCERS_MAX: usize = 6000;
 
-/// A node whose clock runs on while it is down. Producers expire after 24 hours.
+/// A node whose clock keeps running while it is down. Producers expire after 24 hours.
 struct Node {
     world: SimWorld,
     clock: Clock,
@@ -66,7 +66,7 @@ impl Node {
         Self::open(self.world, self.clock).await
     }
 
-    /// The record's timestamp is `skew_hours` away from the node's clock.
+    /// Appends a record whose timestamp is `skew_hours` away from the node's clock.
     fn send(&self, id: i64, skew_hours: i64) {
         let now = self.clock.wall();
         let timestamp = now.as_millis() + skew_hours * 3_600_000;
@@ -140,7 +140,7 @@ async fn a_snapshot_without_times_does_not_expire_producers_by_their_record_time
     let node = Node::new().await;
     node.send(1, -1000);
     node.manager.close().await.unwrap();
-    // As release 0.1.0 writes it: without the first of the two entries.
+    // Rewrites the snapshot as release 0.1.0 writes it: without the first of the two entries.
     let path = Path::new(DIR).join("t-0/00000000000000000001.snapshot");
     let mut bytes = read_file(&node.world.disk, &path);
     bytes.drain(10..56);

@@ -1,4 +1,4 @@
-//! Full disks, failing syncs, and what recovery costs.
+//! Full disks, failing syncs, and the cost of recovery.
 
 use chronik_io::ExitCode;
 use chronik_io::fs::Disk;
@@ -52,7 +52,8 @@ async fn an_append_without_space_leaves_nothing_behind_and_the_next_one_fits() {
     );
 }
 
-/// What is dirty keeps its file open: the node answers that there is no room, syncs and goes on.
+/// A log with unsynced bytes keeps its file open. At the limit of open files, the node rejects appends, syncs the files
+/// and then continues.
 #[tokio::test(start_paused = true)]
 async fn more_logs_than_files_may_be_open_are_written_in_turns() {
     let world = SimWorld::new();
@@ -237,7 +238,7 @@ async fn recovery_reads_what_was_not_checkpointed_and_not_the_log() {
     let (manager, report) = world.open_with(options).await;
     let read = world.disk.counters("*").bytes_read - before;
     assert!(report.appends_redone >= 32);
-    // At most the journal file in use, once, and what is not covered in it twice more.
+    // Recovery reads at most the journal file in use once, and the part of it that no checkpoint covers twice more.
     assert!(read < 20 << 20, "read {read} of {size} bytes");
     let key = key("t", 0);
     let log = manager.get(key.topic_id, key.partition).unwrap();
@@ -245,7 +246,7 @@ async fn recovery_reads_what_was_not_checkpointed_and_not_the_log() {
     assert_eq!(log.producers().len(), 1);
 }
 
-/// The checkpoint has taken its work and waits for the disk when the topic goes.
+/// The topic is deleted after the checkpoint has collected its files, while it waits for the disk.
 #[tokio::test(start_paused = true)]
 async fn a_partition_deleted_while_a_checkpoint_syncs_it_ends_nothing() {
     let world = SimWorld::new();
@@ -355,7 +356,7 @@ async fn producers_of_deleted_batches_outlive_a_power_cut_after_checkpoints_that
         if is_healed {
             manager.checkpoint().await.unwrap();
         }
-        // Names may reach the disk at any time.
+        // Directory entries may reach the disk at any time, so the test syncs them before the power cut.
         world.disk.sync_dir("/data/t-0".as_ref()).await.unwrap();
         drop((manager, log));
         world.disk.crash_losing_unsynced();

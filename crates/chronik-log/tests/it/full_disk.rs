@@ -19,7 +19,7 @@ impl SimWorld {
         space.total - space.available
     }
 
-    /// Another program takes every free byte.
+    /// Fills the disk, as if another program had taken every free byte.
     pub(crate) fn fill(&self) {
         self.disk.set_capacity(Some(self.used()));
     }
@@ -120,7 +120,7 @@ async fn the_journal_is_recycled_and_deleted_records_are_freed_without_space() {
     rest().await;
     world.fill();
     let used = world.used();
-    // Each takes a frame: several times what the journal's files hold.
+    // Each deletion writes one journal frame, and together the frames exceed the journal's capacity several times.
     for start in 1..=500 {
         let moved = in_time("a deletion", log.set_log_start(Offset::new(start))).await;
         assert!(moved.unwrap());

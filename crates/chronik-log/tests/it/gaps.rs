@@ -1,4 +1,4 @@
-//! Missing segments: they are found, refilled at the cost of their own bytes, and do not hold up retention.
+//! Missing segments: they are detected, are repaired by fetching only their own bytes, and do not block retention.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ fn config() -> LogConfig {
     }
 }
 
-/// Ten segments of two batches, from offset 2 on, without those of these base offsets.
+/// Returns a log of ten segments with two batches each and a start offset of 2. The segments with the `missing` base
+/// offsets are removed.
 async fn without(missing: &[i64]) -> (RealWorld, LogManager, Arc<PartitionLog>) {
     let (world, manager, log) = RealWorld::with_log(Durability::QuorumFsync, config()).await;
     for fill in 0..20 {
@@ -92,7 +93,7 @@ async fn the_unsynced_segments_of_a_quorum_memory_log_are_kept_up_to_the_first_l
                 assert!(log.flush_to_disk().await.unwrap());
             }
         }
-        // As a kill leaves the files: no task has run since the last write.
+        // Copies the files as a killed process would leave them: no task has run since the last write.
         let killed = RealWorld::new();
         let copy = std::process::Command::new("cp")
             .arg("-R")

@@ -1,4 +1,5 @@
-//! Costs that must not grow with a log's segments or producers, and the safety of what they postpone.
+//! Costs that must not grow with a log's number of segments or producers, and the safety of the work that is postponed
+//! to achieve this.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::support::*;
 const NOW: i64 = 1_700_000_000_000;
 const CLASSES: [Durability; 2] = [Durability::QuorumFsync, Durability::QuorumMemory];
 
-/// The state of more than eleven producers is large.
+/// Returns options with which the state of more than eleven producers counts as large.
 fn small_limits() -> LogManagerOptions {
     LogManagerOptions {
         index_sync_bytes: 4096,
@@ -32,13 +33,13 @@ fn segments_of(segment_bytes: u64) -> LogConfig {
     }
 }
 
-/// Returns whether the batch was a duplicate.
+/// Appends a batch of producer `id`, and returns whether it was a duplicate.
 fn send(log: &Arc<PartitionLog>, id: i64, bytes: usize) -> bool {
     let batch = batch(1, &vec![7; bytes], NOW, Some((id, 0, 0)));
     append(log, batch).unwrap().duplicate
 }
 
-/// A log to which each of 300 producers has written one batch, and no snapshot has them.
+/// Returns a log to which each of 300 producers has written one batch. No snapshot contains these producers yet.
 async fn with_many_producers(
     class: Durability,
     config: LogConfig,
@@ -221,7 +222,7 @@ async fn a_snapshot_that_a_truncation_may_remove_lets_no_segment_go() {
     apply_retention(&manager, &log).await;
     assert_eq!(log.segments()[0].base_offset, Offset::new(300));
 
-    // Later snapshots do not replace the one that the deletion has relied on.
+    // Later snapshots do not replace the snapshot that allowed the segments to be deleted.
     for _ in 0..3 {
         write_until_snapshot(&manager, &log).await;
     }

@@ -1,4 +1,4 @@
-//! The offline tools.
+//! Tests of the offline inspection tools.
 
 use std::path::Path;
 

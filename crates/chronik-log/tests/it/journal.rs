@@ -1,4 +1,4 @@
-//! The journal as a whole: one sync per window, recycling, holes.
+//! The journal as a whole: one sync per group commit, file recycling, and holes.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use chronik_types::{Durability, Offset};
 
 use crate::support::*;
 
-/// The small file that is kept for recovery.
+/// The size of the small journal file that is reserved for recovery.
 const SPARE_BYTES: u64 = 80 << 10;
 
 #[derive(Debug, Default)]
@@ -105,7 +105,7 @@ async fn a_hole_below_durable_up_to_takes_the_logs_concerned_offline_and_no_othe
                 .unwrap()
         })
         .collect();
-    // Windows: all, then 0 (damaged below), then 0 and 1; 2 is not heard of again.
+    // Three group commits: of all logs, of log 0 (corrupted below), and of logs 0 and 1. Log 2 has no later record.
     for window in [vec![0, 1, 2], vec![0], vec![0, 1]] {
         for n in window {
             write(&logs[n], 1, b"value");
@@ -122,7 +122,7 @@ async fn a_hole_below_durable_up_to_takes_the_logs_concerned_offline_and_no_othe
     let frames: Vec<_> = (1..bytes.len() / 4096)
         .filter(|n| bytes[n * 4096..n * 4096 + 4] == *b"CHJF")
         .collect();
-    // The last is the empty one that covers; before it the three windows.
+    // The last frame is the empty one that marks the others as durable; the three group commits precede it.
     let damaged = frames[frames.len() - 3];
     assert!(world.disk.flip_bit(&path, damaged as u64 * 4096 + 60, 3));
     world.disk.evict("*");

@@ -1,4 +1,4 @@
-//! Tests of chronik-log from outside, one binary.
+//! The integration tests of chronik-log, in one binary.
 
 mod bursts;
 mod bypass;

@@ -1,4 +1,4 @@
-//! A checkpoint of many logs beside a steady load.
+//! A checkpoint of many logs that runs during a steady write load.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ fn paced() -> LogManagerOptions {
     }
 }
 
-/// Returns the number of files that checkpoints synced meanwhile.
+/// Appends one batch and waits until it is durable. Returns the number of files that checkpoints synced meanwhile.
 async fn write_one(manager: &LogManager, log: &Arc<PartitionLog>) -> u64 {
     let before = manager.stats().checkpoint_syncs;
     log.durable(write(log, 1, &[7; 3000]).last_offset.next())
@@ -124,7 +124,8 @@ async fn retention_syncs_only_the_log_that_it_waits_for() {
     assert!(retain().await.unwrap().freed > 0);
 }
 
-/// How long the directories of 40 deleted partitions take to go, beside commits of `commit` each.
+/// Returns how long the removal of the directories of 40 deleted partitions takes, while each journal commit takes
+/// `commit`.
 async fn time_to_delete(commit: Duration) -> Duration {
     let world = SimWorld::new();
     let (manager, logs) = in_a_checkpoint(&world).await;

@@ -1,4 +1,4 @@
-//! A real disk on which readers can be held just before they open an index, or another kind of file.
+//! A real disk that can pause readers just before they open an index, or another kind of file.
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, mpsc};
 use chronik_io::fs::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, RealDisk, Space};
 use tokio::sync::oneshot;
 
-/// Told when the reader has come, and what it then waits for.
+/// The sender that signals that the reader is paused, and the receiver on which the reader waits to resume.
 type Hold = (oneshot::Sender<()>, mpsc::Receiver<()>);
 
 #[derive(Debug, Default)]
 pub(crate) struct PausedDisk {
-    /// The extension of the files at which readers are held, unless it is `index`.
+    /// The extension of the files at which readers are paused; `None` means `index`.
     extension: Option<&'static str>,
     inner: RealDisk,
     holds: Mutex<VecDeque<Hold>>,
@@ -27,8 +27,8 @@ impl PausedDisk {
         }
     }
 
-    /// Holds the next reader, after those that will be held already: what is returned says when it
-    /// has come, and lets it go on.
+    /// Pauses the next reader for which no pause is queued yet. Returns a receiver that completes when the reader is
+    /// paused, and a sender that resumes the reader.
     pub(crate) fn hold_next(&self) -> (oneshot::Receiver<()>, mpsc::Sender<()>) {
         let (came, comes) = oneshot::channel();
         let (go_on, goes_on) = mpsc::channel();

@@ -1,4 +1,4 @@
-//! Ranges that are lent instead of read: what is in them, and what becomes of them.
+//! Zero-copy reads: which bytes a `FileRegion` contains, and how truncation and deletion affect it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::support::*;
 const ALL: usize = 1 << 30;
 const SEGMENT: &str = "/data/t-0/00000000000000000000.log";
 
-/// A log with a batch of two records for each of these sizes of a value.
+/// Returns a log with one batch of two records for each value size in `sizes`.
 async fn log_of(sizes: &[usize]) -> (SimWorld, LogManager, Arc<PartitionLog>) {
     let world = SimWorld::new();
     let options = LogManagerOptions {
@@ -47,7 +47,7 @@ async fn a_loan_has_what_a_read_returns() {
     for from in (0..end.get()).step_by(101).map(Offset::new) {
         for (bytes_max, records) in [(70_000, 9000), (200_000, 9000), (ALL, 1301), (ALL, 9000)] {
             let (mut from, upto) = (from, from.plus(records).min(end));
-            // The second one begins at the mark of the first.
+            // The second read begins at the file position that the first read has cached.
             for is_first in [true, false] {
                 let region = log.read_zero_copy(from, bytes_max, upto);
                 let read = log.read(from, bytes_max, upto, false).unwrap();
@@ -73,14 +73,14 @@ async fn loans_follow_each_other_and_only_headers_are_read_for_them() {
     let (world, _manager, log) = log_of(&[10_000; 20]).await;
     let read_zero_copy = |n: i64| log.read_zero_copy(Offset::new(n * 10), 110_000, Offset::new(40));
     let regions = [0, 1, 2, 3].map(|n| read_zero_copy(n).unwrap());
-    // Each but the last has also looked at the batch that did not fit.
+    // Each read but the last has also read the header of the batch that did not fit.
     assert_eq!(world.disk.counters("*.log").bytes_read, 23 * 61);
     assert!(regions.map(|mut region| region.read(ALL).unwrap()).concat() == read_all(&log));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_loan_ends_before_a_damaged_header_and_needs_memory() {
-    // In the base offset, the length and the format's number.
+    // The corrupt byte is in the base offset, the length or the magic byte.
     for byte in [2, 8, 16] {
         let (world, manager, log) = log_of(&[10_000; 10]).await;
         log.set_durability(Durability::QuorumFsync).await.unwrap();
@@ -160,7 +160,7 @@ async fn no_loan_ends_in_a_tail_that_recovery_cuts_without_care() {
     assert!(lend_all(&log).is_some());
 }
 
-/// On the machine's own files and sockets: what a socket has taken is not the log's to change.
+/// Tests on real files and sockets: the log must not change bytes that were already passed to a socket.
 #[cfg(target_os = "linux")]
 mod in_a_socket {
     use chronik_io::fs::{File, RealDisk};
@@ -174,7 +174,8 @@ mod in_a_socket {
         LogManager::open(&env, dir, options()).await.unwrap().0
     }
 
-    /// Beside the build: `/tmp` may be in memory, where nothing is lent.
+    /// The directory is in the build directory, because `/tmp` may be a memory filesystem, which gets no zero-copy
+    /// reads.
     async fn one_record() -> (tempfile::TempDir, LogManager, Arc<PartitionLog>) {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let manager = open(dir.path()).await;
@@ -184,13 +185,13 @@ mod in_a_socket {
         (dir, manager, log)
     }
 
-    /// A socket with the beginning of a file in it, and what that was.
+    /// Sends the beginning of `file` into a socket. Returns the receiving end, and the bytes that were sent.
     async fn send(file: &dyn File) -> (TcpStream, Vec<u8>) {
         let listener = bind("127.0.0.1:0").await.unwrap();
         let client = connect(&listener.local_addr().unwrap().to_string()).await;
         let (_, socket) = listener.accept().await.unwrap().0.into_split();
         let mut bytes = vec![0; 8192];
-        // A machine may empty its cache at any moment; reading brings the pages back.
+        // The kernel may drop the page cache at any moment, so the test reads the pages back in and tries twice.
         for _ in 0..2 {
             file.read_at(&mut bytes, 0).unwrap();
             let sent = send_file(&socket, file, 0, bytes.len(), || true).await;

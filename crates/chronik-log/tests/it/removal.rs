@@ -176,7 +176,7 @@ async fn a_marker_stays_until_every_replica_has_compacted_its_data_away() {
     commit(&log, "superseded");
     commit(&log, "kept");
     roll_and_clean(&manager, &log).await;
-    // The others have compacted past the marker, but not past the record that supersedes its data.
+    // The other replicas have compacted past the marker, but not past the record that supersedes its data.
     log.raise_removal_offset(log.offsets().log_end);
     put(&log, "superseded", Some("later"));
     for _ in 0..5 {
@@ -213,7 +213,7 @@ async fn a_marker_that_was_replicated_without_its_data_waits_for_the_end_of_the_
     for _ in 0..2 {
         put(&log, "filler", Some(&"x".repeat(3000)));
     }
-    // The record for which the leader has dropped the data is in the active segment of this replica.
+    // The record that superseded the transaction's data on the leader is still in the active segment of this replica.
     let superseding = log.offsets().log_end;
     put(&log, "superseded", Some("later"));
     manager.checkpoint().await.unwrap();
@@ -243,7 +243,7 @@ async fn stale_log(class: Durability) -> (SimWorld, Records) {
     (world, records)
 }
 
-/// Begins a rebuild and replicates one record. Then it finishes the rebuild or gives it up.
+/// Begins a rebuild and replicates one record. Then finishes the rebuild or abandons it.
 async fn rebuild(log: &Arc<PartitionLog>, finishes: bool) -> Option<()> {
     log.begin_rebuild().await.ok()?;
     log.set_removal_offset(Offset::new(500)).await.ok()?;
@@ -358,7 +358,7 @@ async fn a_restored_log_takes_writes_and_a_deleted_one_leaves_no_old_log() {
     let offsets = log.cleanup_offsets();
     log.begin_rebuild().await.unwrap();
     put(&log, "partial", None);
-    // The second attempt must not take the partial copy for the old log.
+    // The second rebuild must not mistake the partially replicated log for the old log.
     rebuild(&log, false).await.unwrap();
     assert_eq!(log.cleanup_offsets(), offsets);
     fill(&log, 10, &mut records);

@@ -99,7 +99,7 @@ async fn the_life_that_closed_a_directory_is_told_to_the_next_start_and_to_no_la
         (report.clean, report.closed_with_broker_epoch),
         (true, life)
     );
-    // Nothing was written, and nothing closed.
+    // The manager is dropped without any write and without a clean shutdown.
     drop(manager);
     let (manager, report) = world.open().await;
     assert_eq!(
@@ -176,7 +176,7 @@ async fn behind_a_damaged_header_a_log_is_read_on_from_its_next_index_entry() {
     let whole = std::fs::read(&path).unwrap();
     let size = 12 + i32::from_be_bytes(whole[8..12].try_into().unwrap()) as usize;
     let damaged = Offset::new(30);
-    // Its format, its length, its offset.
+    // Corrupts the batch's magic byte, its length, and its base offset in turn.
     for (at, value) in [(16, 9), (8, 0x40), (0, 0x40)] {
         let mut bytes = whole.clone();
         bytes[6 * size + at] = value;
@@ -344,7 +344,7 @@ async fn a_log_in_memory_class_is_durable_at_once_and_scanned_after_a_stop() {
     manager.close().await.unwrap();
 }
 
-/// What a checkpoint has covered is not read again, wherever in a journal file it ended.
+/// Recovery does not read what a checkpoint has covered, even if the checkpoint ended in the middle of a journal file.
 #[tokio::test(start_paused = true)]
 async fn recovery_reads_what_no_checkpoint_covers_and_not_the_journal_before_it() {
     let world = SimWorld::new();
@@ -364,7 +364,7 @@ async fn recovery_reads_what_no_checkpoint_covers_and_not_the_journal_before_it(
         write(&logs[written % 3], 1, &[1; 16 << 10]);
         written += 1;
         manager.flush().await;
-        // The checkpoint is a task of its own and works without a disk's latency here.
+        // Yielding lets the checkpoint task finish, because the simulated disk has no latency here.
         for _ in 0..200 {
             tokio::task::yield_now().await;
         }
@@ -387,11 +387,11 @@ async fn recovery_reads_what_no_checkpoint_covers_and_not_the_journal_before_it(
         report.journal_bytes < uncovered + (64 << 10),
         "{report:?} with {uncovered} bytes since the last checkpoint"
     );
-    // Once to find the operations, once to do them again.
+    // Recovery reads the uncovered part twice: once to find the operations, and once to redo them.
     assert!(read < 2 * uncovered + (256 << 10), "{read} bytes read");
 }
 
-/// `quorum-memory` promises nothing across a power cut, but a process that dies leaves its files.
+/// `quorum-memory` guarantees nothing after a power cut, but its files survive a crash of the process.
 #[tokio::test(start_paused = true)]
 async fn a_memory_log_keeps_every_segment_its_process_wrote() {
     for checkpoint_after in [None, Some(10), Some(25)] {
@@ -409,7 +409,7 @@ async fn a_memory_log_keeps_every_segment_its_process_wrote() {
                 manager.checkpoint().await.unwrap();
             }
             if checkpoint_after.unwrap_or(0) == n {
-                // A closed segment is synced in the background: not from here on.
+                // Closed segments are normally synced in the background. From here on, those syncs hang.
                 world.disk.inject("*/clicks-0*", Fault::HungSync);
             }
             write(&log, 2, &[n as u8; 300]);
@@ -418,7 +418,7 @@ async fn a_memory_log_keeps_every_segment_its_process_wrote() {
         let before = read_all(&log);
         assert!(log.segments().len() > 5, "it has rolled");
         drop((log, manager));
-        // A batch that was torn ends the log; what follows it is gone.
+        // A torn batch ends the log, and all later batches are dropped.
         for damaged in [false, true] {
             world.disk.heal_all();
             world.disk.kill();
@@ -464,7 +464,7 @@ async fn retention_by_age_spares_records_that_tell_no_age_and_takes_old_ones() {
     }
 }
 
-/// Records may be of any time; their producer is there as long as it writes.
+/// A producer does not expire as long as it writes, however old the timestamps of its records are.
 #[tokio::test]
 async fn a_producer_of_old_records_is_known_across_rolls_checkpoints_and_restarts() {
     let small = LogConfig {

@@ -1,4 +1,4 @@
-//! What goes by its age or the log's size, the active segment included, and what is below the start.
+//! Retention by time and by size, including the active segment, and the removal of segments below the log start offset.
 
 use chronik_log::{AppendAsLeader, LocalRetention, LogConfig, Retained};
 use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
@@ -20,7 +20,7 @@ fn hourly() -> LogConfig {
     }
 }
 
-/// As with Kafka, a topic that nobody writes to any more becomes empty.
+/// As in Kafka, a topic that gets no more writes eventually becomes empty.
 #[tokio::test]
 async fn the_active_segment_goes_too_once_a_checkpoint_has_covered_it() {
     for class in [Durability::QuorumFsync, Durability::QuorumMemory] {
@@ -54,7 +54,7 @@ async fn the_active_segment_goes_too_once_a_checkpoint_has_covered_it() {
         assert_eq!(report.offline, []);
         let log = manager.get(key.topic_id, key.partition).unwrap();
         assert_eq!((log.offsets().log_start, log.offsets().log_end), (end, end));
-        // The producer goes on where it was.
+        // The producer continues with its next sequence.
         append(&log, batch(1, &[8; 400], THEN, Some((9, 0, 3)))).unwrap();
         assert_eq!(log.offsets().log_end, Offset::new(end.get() + 1));
         assert!(!read_all(&log).is_empty());
@@ -96,7 +96,7 @@ async fn what_goes_next_is_told_before_it_goes() {
     assert_eq!(log.next_deletion(), None);
 }
 
-/// Their age is that of the last append, however long ago the segment was begun.
+/// The age of such records counts from the last append to their segment, not from the segment's creation.
 #[tokio::test]
 async fn records_without_timestamps_stay_for_their_time_after_they_were_written() {
     let world = RealWorld::new();
@@ -121,7 +121,7 @@ async fn records_without_timestamps_stay_for_their_time_after_they_were_written(
     assert!(closed.unwrap().wants_checkpoint);
 }
 
-/// The start may move before a checkpoint has covered what is below.
+/// The log start offset may advance before a checkpoint has covered the records below it.
 #[tokio::test]
 async fn deleted_records_free_their_space_without_a_cleanup_policy() {
     let config = LogConfig {
@@ -146,7 +146,7 @@ async fn deleted_records_free_their_space_without_a_cleanup_policy() {
     let gone = log.apply_retention(after(2 * HOUR_MS), end).await.unwrap();
     assert!(gone.freed > 0 && !gone.wants_checkpoint, "{gone:?}");
     assert_eq!(log.size_bytes(), size - gone.freed);
-    // Records above the start stay, however old they are.
+    // Records above the log start offset are kept, however old they are.
     let bases: Vec<_> = log.segments().iter().map(|s| s.base_offset).collect();
     assert!(bases[0] <= start && start < bases[1], "{bases:?}");
     assert_eq!(

@@ -1,4 +1,4 @@
-//! When a segment ends though its file is not full: by its age, or because an index is full.
+//! Rolling a segment before its file is full: because of its age, or because an index is full.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::support::{SimWorld, append, batch, key};
 
 const FSYNC: Durability = Durability::QuorumFsync;
 
-/// The greatest age at which a record still joins the first one's segment, in milliseconds.
+/// Returns the greatest age, in milliseconds, at which a record is still appended to the first record's segment.
 fn greatest_age(log: &Arc<PartitionLog>) -> i64 {
     let joins = |age: &i64| {
         append(log, batch(1, b"some value", 1000 + *age, None)).unwrap();
@@ -18,7 +18,7 @@ fn greatest_age(log: &Arc<PartitionLog>) -> i64 {
     (0..=21).take_while(joins).last().unwrap()
 }
 
-/// By how many milliseconds each of eight logs cuts a `segment.ms` of 20 short.
+/// Returns, for each of eight logs, how many milliseconds earlier than its `segment.ms` of 20 it rolls.
 async fn cut_short(segment_jitter_ms: u64) -> Vec<i64> {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
@@ -37,7 +37,7 @@ async fn cut_short(segment_jitter_ms: u64) -> Vec<i64> {
 #[tokio::test(start_paused = true)]
 async fn a_segment_ends_before_its_time_by_a_random_part_of_the_jitter() {
     assert_eq!(cut_short(0).await, [0; 8]);
-    // More jitter than time counts as much as the time.
+    // A jitter above `segment.ms` is limited to `segment.ms`.
     for (jitter, limit) in [(10, 10), (u64::MAX, 20)] {
         let parts = cut_short(jitter).await;
         assert!(parts.iter().all(|ms| (0..limit).contains(ms)), "{parts:?}");
@@ -45,7 +45,7 @@ async fn a_segment_ends_before_its_time_by_a_random_part_of_the_jitter() {
     }
 }
 
-/// Only closed segments are compacted, so one that may not wait longer for that ends as soon.
+/// Only closed segments are compacted, so a segment is rolled as soon as it reaches `max.compaction.lag.ms`.
 #[tokio::test(start_paused = true)]
 async fn a_segment_ends_once_its_first_record_is_to_be_compacted() {
     for (cleanup_compact, greatest) in [(true, 10), (false, 20)] {
@@ -62,8 +62,8 @@ async fn a_segment_ends_once_its_first_record_is_to_be_compacted() {
     }
 }
 
-/// An entry takes 8 bytes in the index of offsets, and 12 in that of timestamps, which has one only
-/// where the time has moved on.
+/// An entry takes 8 bytes in the offset index and 12 in the time index. The time index gets an entry only when the
+/// timestamp has increased.
 #[tokio::test(start_paused = true)]
 async fn a_segment_ends_once_one_of_its_indexes_is_full() {
     let config = LogConfig {

@@ -1,4 +1,4 @@
-//! What producer snapshots cost, and what they save a truncation.
+//! The cost of producer snapshots, and the reads that they save during a truncation.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -195,7 +195,7 @@ async fn snapshots_that_are_larger_than_segments_take_no_more_space_than_the_log
         send(&log, id, 0, 1);
     }
     fill(&manager, &log, 300).await;
-    // The newest ones stay until a later one is synced.
+    // The newest snapshots are kept until a later one is synced.
     let newest = 7 * 205 * 46;
     assert!(snapshot_bytes(&world) <= log.size_bytes() + newest);
 }
@@ -213,6 +213,6 @@ async fn a_compaction_removes_the_snapshots_of_the_segments_that_it_may_rewrite(
     manager.checkpoint().await.unwrap();
     let before = snapshot_bytes(&world);
     clean(&manager).await.unwrap();
-    // Without producers a snapshot has 10 bytes. That of the active segment stays.
+    // A snapshot without producers has 10 bytes. Only the snapshot of the active segment remains.
     assert_eq!((before, snapshot_bytes(&world)), (40, 10));
 }

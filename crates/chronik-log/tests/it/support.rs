@@ -1,4 +1,4 @@
-//! Batches, worlds and small settings for the tests.
+//! Test support: batches, real and simulated data directories, and options with small limits.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -15,14 +15,14 @@ use chronik_types::{
     Durability, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName, Uuid,
 };
 
-/// Small enough to roll and recycle within a test.
+/// Returns options whose limits are small enough for journal files to be rolled and recycled within a test.
 pub(crate) fn options() -> LogManagerOptions {
     LogManagerOptions {
         journal_first_file_bytes: 128 << 10,
         journal_file_bytes: 256 << 10,
         journal_files_max: 3,
         journal_frame_bytes_max: 16 << 10,
-        // Large appends are to reach the journal; the tests of the bypass turn it on.
+        // The bypass is off, so that large appends go to the journal. The tests of the bypass turn it on.
         bypass_bytes: None,
         burst_bytes: None,
         checkpoint_bytes: 1 << 40,
@@ -43,7 +43,7 @@ pub(crate) fn env(disk: Arc<dyn Disk>) -> Env {
 
 pub(crate) struct RealWorld {
     dir: tempfile::TempDir,
-    /// Its tasks go on after a test has dropped it.
+    /// The manager that was opened last, whose tasks keep running after a test has dropped it.
     previous: Mutex<Option<LogManager>>,
 }
 
@@ -66,7 +66,7 @@ impl RealWorld {
         (world, manager, log)
     }
 
-    /// What [`Self::with_log`] has made, after a stop.
+    /// Reopens the log that [`Self::with_log`] created, after a stop.
     pub(crate) async fn reopen(&self) -> (LogManager, Arc<PartitionLog>) {
         let (manager, _) = self.open().await;
         let key = key("orders", 0);
@@ -97,7 +97,7 @@ impl RealWorld {
         (manager, report)
     }
 
-    /// Ends the manager that was opened last, and waits for the file operations that it has begun.
+    /// Aborts the manager that was opened last, and waits for the file operations that it has begun.
     async fn end_previous(&self) {
         let Some(previous) = self.previous.lock().unwrap().take() else {
             return;
@@ -128,7 +128,7 @@ pub(crate) fn key_of(topic: &str, life: u8, partition: i32) -> PartitionKey {
     }
 }
 
-/// A producer's part of a batch: id, epoch, first sequence.
+/// The producer fields of a batch: id, epoch and first sequence.
 pub(crate) type Producer = (i64, i16, i32);
 
 /// An uncompressed batch of `count` records with values of `fill`.
@@ -185,7 +185,7 @@ fn varint(out: &mut Vec<u8>, value: i64) {
     }
 }
 
-/// `batch` placed at an offset of a leader.
+/// Returns `batch` with the base offset and leader epoch that a leader would assign.
 pub(crate) fn placed(mut batch: BytesMut, base: i64, epoch: i32) -> Bytes {
     batch[0..8].copy_from_slice(&base.to_be_bytes());
     batch[12..16].copy_from_slice(&epoch.to_be_bytes());
@@ -204,7 +204,7 @@ pub(crate) fn write(log: &Arc<PartitionLog>, count: i32, fill: &[u8]) -> Appende
     append(log, batch(count, fill, 1_700_000_000_000, None)).unwrap()
 }
 
-/// Everything readable, as one buffer.
+/// Returns all readable batches as one buffer.
 pub(crate) fn read_all(log: &PartitionLog) -> Bytes {
     read_from(log, log.offsets().log_start)
 }
@@ -221,7 +221,7 @@ pub(crate) fn read_from(log: &PartitionLog, mut from: Offset) -> Bytes {
     out.freeze()
 }
 
-/// A node's directory on a simulated disk, and how the node ended.
+/// A node's directory on a simulated disk, and the exit codes and reasons with which the node stopped.
 pub(crate) struct SimWorld {
     pub(crate) disk: SimDisk,
     pub(crate) ended: Arc<Mutex<Vec<(ExitCode, String)>>>,
@@ -264,20 +264,20 @@ impl SimWorld {
         opened
     }
 
-    /// Without its sync mark, a journal that has lost its end looks torn.
+    /// Removes the sync mark, so that a journal that has lost its end only looks torn.
     pub(crate) fn remove_sync_mark(&self) {
         self.disk
             .remove_file(&Path::new(DIR).join("journal-synced"))
             .unwrap();
     }
 
-    /// The data directory itself is its owner's: durable before the logs are opened.
+    /// Creates the data directory durably, which the manager expects of its caller before the logs are opened.
     pub(crate) async fn make_dir(&self) {
         self.disk.create_dir_all(Path::new(DIR)).unwrap();
         self.disk.sync_dir(Path::new("/")).await.unwrap();
     }
 
-    /// The journal files that are there, by name, with their contents.
+    /// Returns the paths and contents of the existing journal files.
     pub(crate) fn journal_files(&self) -> Vec<(PathBuf, Vec<u8>)> {
         let dir = Path::new(DIR).join("journal");
         let entries = self.disk.list(&dir).unwrap();

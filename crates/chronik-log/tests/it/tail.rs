@@ -66,7 +66,7 @@ async fn cached_reads_equal_the_file_through_rolls_truncations_and_overwrites() 
             continue;
         };
         hits += 1;
-        // First, because it starts at the position that the cached read has left.
+        // This read comes first, because it starts at the file position that the cached read has remembered.
         let rest = read_from(log, cached.next_offset);
         assert_eq!([&cached.batches[..], &rest].concat(), read_from(log, from));
         assert_eq!(cached, log.read(from, bytes_max, upto, false).unwrap());

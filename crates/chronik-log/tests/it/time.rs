@@ -21,14 +21,14 @@ fn small_segments() -> LogConfig {
     }
 }
 
-/// A hundred batches of three records, the timestamps as in [`time_of`].
+/// Appends a hundred batches of three records, with the timestamps of [`time_of`].
 fn fill(log: &Arc<PartitionLog>) {
     for n in 0..100 {
         append(log, batch(3, b"some value", 1000 + n * 10, None)).unwrap();
     }
 }
 
-/// A millisecond from record to record, ten from batch to batch.
+/// Returns the timestamp at `offset`. Records of a batch are 1 ms apart, and batches are 10 ms apart.
 fn time_of(offset: i64) -> i64 {
     1000 + offset / 3 * 10 + offset % 3
 }
@@ -62,7 +62,7 @@ async fn offsets_are_found_by_timestamp() {
 #[tokio::test]
 async fn only_what_is_readable_is_found_whatever_the_order_of_timestamps() {
     let (_world, manager, log) = RealWorld::with_log(FSYNC, small_segments()).await;
-    // 101 is a prime: no two batches have the same.
+    // Because 101 is a prime, no two batches have the same timestamp.
     let time_of = |offset: i64| 1000 + (offset / 3 * 37) % 101 * 10 + offset % 3;
     for n in 0..100 {
         append(&log, batch(3, b"some value", time_of(n * 3), None)).unwrap();
@@ -88,7 +88,7 @@ async fn only_what_is_readable_is_found_whatever_the_order_of_timestamps() {
     manager.close().await.unwrap();
 }
 
-/// All records of a batch have it. Kafka answers with the first, too.
+/// With `LogAppendTime`, all records of a batch have the same timestamp. Kafka also returns the first record.
 #[tokio::test]
 async fn the_greatest_timestamp_is_that_of_its_batchs_first_record_if_the_broker_gave_it() {
     let config = LogConfig {
@@ -102,7 +102,7 @@ async fn the_greatest_timestamp_is_that_of_its_batchs_first_record_if_the_broker
     manager.close().await.unwrap();
 }
 
-/// As compaction leaves them: a batch without records, and one without its first.
+/// The batches are as compaction leaves them: one has no records, and one lacks its first record.
 #[tokio::test]
 async fn a_timestamp_that_the_broker_gave_leads_to_the_first_record_that_is_left() {
     const TIME: i64 = 1_700_000_000_000;
@@ -117,7 +117,7 @@ async fn a_timestamp_that_the_broker_gave_leads_to_the_first_record_that_is_left
     let batches = [
         without_records(&stamped(0, 0)).unwrap(),
         without_first.unwrap(),
-        // It says gzip and is not: nobody can tell which records it has.
+        // This batch claims to be gzip but is not, so its records cannot be read.
         stamped(6, 1),
     ];
     for batch in batches {
@@ -133,7 +133,7 @@ async fn a_timestamp_that_the_broker_gave_leads_to_the_first_record_that_is_left
     manager.close().await.unwrap();
 }
 
-/// A filled log whose readers can be held.
+/// Returns a filled log whose readers can be paused.
 async fn holdable() -> (RealWorld, Arc<PausedDisk>, LogManager, Arc<PartitionLog>) {
     let world = RealWorld::new();
     let disk = Arc::new(PausedDisk::default());
@@ -146,7 +146,7 @@ async fn holdable() -> (RealWorld, Arc<PausedDisk>, LogManager, Arc<PartitionLog
     (world, disk, manager, log)
 }
 
-/// Looks for a record in the middle of the first segment.
+/// Searches by timestamp for a record in the middle of the first segment.
 fn search(log: &Arc<PartitionLog>) -> JoinHandle<Option<(i64, i64)>> {
     let (log, end) = (Arc::clone(log), log.offsets().log_end);
     spawn_blocking(move || find(&log, 1200, end))
@@ -185,7 +185,7 @@ async fn a_search_whose_segment_is_removed_finds_what_is_left() {
     assert_eq!(soon(found).await.unwrap(), Some(first));
 }
 
-/// The fourth time it lets nobody by.
+/// After three restarts, the search holds the log's lock until it finishes, so it cannot be overtaken again.
 #[tokio::test]
 async fn a_search_that_is_overtaken_again_and_again_has_an_end() {
     let (_world, disk, _manager, log) = holdable().await;

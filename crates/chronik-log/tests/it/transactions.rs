@@ -42,7 +42,7 @@ async fn a_marker_invalidates_the_guards_of_its_producer_for_good() {
     node.mark(marker(1, 0, Commit, V1)).unwrap();
     assert!(is_outside_transaction(node.send((1, 0, 2), next)));
     assert!(node.send((1, 0, 1), None).unwrap().duplicate);
-    // In the first protocol, sequences continue after a marker.
+    // In transaction version 1, sequences continue after a marker.
     node.send((1, 0, 2), node.guard(1, 0, V1)).unwrap();
 }
 
@@ -203,7 +203,7 @@ async fn compaction_removes_aborted_records_and_then_their_markers_and_ends_earl
     node.check();
 }
 
-/// The batches of `__consumer_offsets` have no sequence, and the first protocol keeps its epoch.
+/// The batches of `__consumer_offsets` have no sequence, and in transaction version 1 the producer keeps its epoch.
 #[tokio::test(start_paused = true)]
 async fn compaction_removes_the_old_markers_of_a_producer_without_sequences() {
     let config = LogConfig {

@@ -1,4 +1,4 @@
-//! Settings of the upkeep that change while logs are open, and how far a compaction is.
+//! Maintenance settings that change while the logs are open, and the progress of a compaction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use chronik_types::Durability;
 use crate::compact::keyed;
 use crate::support::*;
 
-/// Ten keys in a few closed segments, all of them dirty.
+/// Returns a log with ten keys in a few closed segments, all of them dirty.
 fn dirty_log(manager: &LogManager) -> Arc<PartitionLog> {
     let config = LogConfig {
         segment_bytes: 4096,

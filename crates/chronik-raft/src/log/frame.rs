@@ -1,4 +1,4 @@
-//! The bytes of a segment file.
+//! The format of a segment file.
 //!
 //! ```text
 //! segment: header, batches, zeros
@@ -6,9 +6,9 @@
 //! batch:   magic u32, number u64, length u32, CRC-32C of number, length and body u32, body
 //! body:    items, each: kind u8, sized bytes
 //! ```
-//! A batch is what one sync covers. Its number is one more than that of the batch before it, in all
-//! segments, and it is written only when that one is durable. So a batch that cannot be read is a
-//! torn tail if no later number follows, and damage if one does.
+//! A batch holds the items that one sync covers. Batches are numbered consecutively across all segments, and each is
+//! written only after the previous one is durable. So an unreadable batch is a torn tail if no batch with a later
+//! number follows, and corruption if one does.
 
 use bytes::Bytes;
 use chronik_types::codec::{DecodeError, Reader, Writer};
@@ -28,15 +28,15 @@ pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
     u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes)).expect("a CRC-32 has 32 bits")
 }
 
-/// One thing that happened to the log.
+/// One change of the log, as stored in a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Item {
     Vote(Vote),
     Committed(Option<LogId>),
     Entry(Entry),
-    /// Entries after this one are void.
+    /// The entries after this log id are removed.
     Truncate(Option<LogId>),
-    /// Entries up to this one are not needed any more.
+    /// The entries up to this log id are no longer needed.
     Purge(LogId),
 }
 
@@ -115,9 +115,9 @@ pub(crate) fn file_header(sequence: u64) -> Bytes {
     w.bytes.into()
 }
 
-/// What the first bytes of a file say.
+/// The result of parsing the header of a file.
 pub(crate) enum FileHeader {
-    /// Nothing: its creation was cut off.
+    /// There is no valid header, because the file's creation was interrupted.
     Torn,
     /// A segment.
     Segment { sequence: u64 },
@@ -169,7 +169,7 @@ pub(crate) struct Batch<'a> {
     pub(crate) body: &'a [u8],
 }
 
-/// The batch that starts `bytes`, if there is a whole one.
+/// Returns the batch at the start of `bytes`, if it is complete and valid.
 pub(crate) fn read_batch(bytes: &[u8]) -> Option<Batch<'_>> {
     let header = bytes.get(..BATCH_HEADER_LEN)?;
     let mut r = Reader::new(header);

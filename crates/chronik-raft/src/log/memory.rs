@@ -1,4 +1,4 @@
-//! The log as readers see it.
+//! The in-memory state of the log, which readers use.
 //!
 //! Invariant: entries are consecutive, and the first follows the last purged one.
 
@@ -7,7 +7,7 @@ use std::ops::{Bound, RangeBounds};
 
 use crate::types::{Entry, LogId, Vote};
 
-/// How many bytes of entries one replication message takes at most, unless one entry is larger.
+/// The maximum bytes of entries in one replication message, unless a single entry is larger.
 const READ_LIMIT: usize = 1024 * 1024;
 
 /// Everything the log holds.
@@ -35,16 +35,16 @@ impl Memory {
         )
     }
 
-    /// Whether `entry` is the next one.
+    /// Whether `entry` directly follows the last entry.
     pub(crate) fn continues(&self, entry: &Entry) -> bool {
         match self.last() {
             Some(last) => entry.log_id.index == last.index + 1,
-            // The first entry of an empty log is anyone's: only tests start above 0.
+            // An empty log accepts any first index. Only tests start above 0.
             None => true,
         }
     }
 
-    /// Whether this entry is in the log, or was before a purge.
+    /// Whether the entry with this id is in the log, or its index has been purged.
     pub(crate) fn has_had(&self, id: LogId) -> bool {
         self.purged.is_some_and(|purged| purged.index >= id.index)
             || self
@@ -91,7 +91,8 @@ impl Memory {
         self.check_invariants();
     }
 
-    /// Holds for any order of calls: the callers of [`Self::push`] refuse an entry that is out of order.
+    /// The invariants hold for any order of calls, because the callers of [`Self::push`] reject an entry that is out of
+    /// order.
     fn check_invariants(&self) {
         let Some(((first, _), (last, _))) = self.entries.front().zip(self.entries.back()) else {
             return;
@@ -112,7 +113,7 @@ impl Memory {
         self.select(range).map(|(entry, _)| entry.clone()).collect()
     }
 
-    /// As [`Self::range`], but not more than [`READ_LIMIT`] bytes after the first entry.
+    /// Like [`Self::range`], but limited to [`READ_LIMIT`] bytes. The first entry is always returned.
     pub(crate) fn limited(&self, start: u64, end: u64) -> Vec<Entry> {
         let mut bytes = 0;
         self.select(&(start..end))

@@ -1,8 +1,8 @@
-//! Reading the segments back at start.
+//! Reads the segments at startup.
 //!
-//! Keeps I13: the log ends at the first batch that is not whole, if that is in the last segment and
-//! no later batch follows it; then the rest is zeroed and synced before anything relies on it. A log that ends
-//! before its sync mark is refused, and stays as it is.
+//! Maintains I13: the log ends at the first incomplete batch, provided that this batch is in the last segment and no
+//! later batch follows it. The rest of the segment is then zeroed and synced before the log is used. A log that ends
+//! before its sync mark is rejected and left unchanged.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,19 +17,20 @@ use super::memory::Memory;
 use crate::error::RaftStartError;
 
 const SUFFIX: &str = ".raftlog";
-/// The [`SyncMark`] of the log: the number after that of a synced batch with an entry or a vote.
+/// The file of the log's [`SyncMark`]. The mark is one more than the number of a synced batch that contains an entry or
+/// a vote.
 pub(crate) const MARK_FILE: &str = "synced";
 
-/// A segment that holds something.
+/// A segment that contains items.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) sequence: u64,
     pub(crate) path: PathBuf,
-    /// The greatest index of an entry in it.
+    /// The highest index of an entry in the segment.
     pub(crate) max_index: Option<u64>,
 }
 
-/// Where writing goes on.
+/// The last segment, and the position at which writing continues.
 #[derive(Debug)]
 pub(crate) struct Tail {
     pub(crate) file: Arc<dyn File>,
@@ -37,7 +38,7 @@ pub(crate) struct Tail {
     pub(crate) end: u64,
 }
 
-/// What the directory holds.
+/// The state that was recovered from the directory.
 pub(crate) struct Recovered {
     pub(crate) memory: Memory,
     pub(crate) closed: Vec<Segment>,
@@ -66,8 +67,8 @@ pub(crate) async fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, Ra
     }
 }
 
-/// `None` after removing a last segment that was never completed. Its predecessor is then the tail,
-/// which must be writable because a full disk has no space for a new segment.
+/// Returns `None` after removing a last segment whose creation was never completed, and the caller reads again. The
+/// previous segment is then the tail, which must be writable because a full disk has no space for a new segment.
 async fn read_segments(disk: &dyn Disk, dir: &Path) -> Result<Option<Recovered>, RaftStartError> {
     let paths = segments(disk, dir)?;
     let [synced] = SyncMark::read(disk, &dir.join(MARK_FILE)).unwrap_or([0]);
@@ -101,7 +102,7 @@ async fn read_segments(disk: &dyn Disk, dir: &Path) -> Result<Option<Recovered>,
             check_end(path, read.as_ref().map_or(0, |read| read.end), expected)?;
         }
         let Some(read) = read else {
-            // Its creation was cut off before anything in it counted.
+            // The segment's creation was interrupted before anything in it was acknowledged.
             disk.remove_file(path).map_err(io_error("remove", path))?;
             disk.sync_dir(dir).await.map_err(io_error("sync", dir))?;
             return Ok(None);
@@ -113,12 +114,13 @@ async fn read_segments(disk: &dyn Disk, dir: &Path) -> Result<Option<Recovered>,
         };
         items.extend(read.items);
         if last {
-            // After a failed sync the page cache may hold, as clean, what the disk never got: a
-            // sync would write nothing. What is kept is written again before anything follows it.
+            // After a failed sync, the page cache may hold pages that are marked clean but never reached the disk, so
+            // another sync would write nothing. The kept bytes are therefore rewritten before anything is appended.
             let kept = usize::try_from(read.end)
                 .unwrap_or(usize::MAX)
                 .min(bytes.len());
-            // Zeros instead of a truncation: on a full disk the file's blocks would not come back.
+            // The rest is zeroed instead of truncated, because on a full disk the freed blocks could not be allocated
+            // again.
             let zeros = vec![0; without_trailing_zeros(&bytes[kept..]).len()];
             file.commit(vec![bytes.slice(..kept), zeros.into()], 0)
                 .await
@@ -226,8 +228,8 @@ fn index_of(item: &Item) -> Option<u64> {
     }
 }
 
-/// Plays what happened. Segments whose entries were all purged may be gone already, so what the
-/// last purge covers is left out from the start.
+/// Replays the items. Segments whose entries were all purged may already be deleted, so the entries that the last purge
+/// covers are skipped from the beginning.
 fn replay(dir: &Path, items: Vec<Item>) -> Result<Memory, RaftStartError> {
     let mut memory = Memory::default();
     for item in &items {
@@ -258,8 +260,8 @@ fn replay(dir: &Path, items: Vec<Item>) -> Result<Memory, RaftStartError> {
             }
         }
     }
-    // What a purge covers was committed; and the committed index may have become durable with a
-    // batch whose entries did not.
+    // Purged entries were committed, so the committed index is at least the purged one. It is also limited to the last
+    // entry, because it may have become durable in a batch whose entries did not.
     memory.committed = memory.committed.min(memory.last()).max(memory.purged);
     Ok(memory)
 }

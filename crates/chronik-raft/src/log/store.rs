@@ -1,4 +1,4 @@
-//! The log as openraft sees it: memory for reading, a queue to the writer for everything else.
+//! openraft's interface to the log: reads come from memory, and all changes are queued for the writer.
 
 use std::fmt::Debug;
 use std::io;
@@ -38,7 +38,7 @@ pub(crate) fn entry_len(entry: &Entry) -> usize {
     w.bytes.len()
 }
 
-/// Makes the directory and makes its name durable, and those of the parents it needed.
+/// Creates the directory, and makes its name durable, along with the names of any parents that had to be created.
 async fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), RaftStartError> {
     let mut parents = Vec::new();
     let mut child = dir;
@@ -67,7 +67,7 @@ async fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), RaftStartError> {
 }
 
 impl LogStore {
-    /// Reads what is in `dir` and starts the writer.
+    /// Recovers the log from `dir` and starts the writer.
     pub(crate) async fn open(
         env: &Env,
         dir: PathBuf,
@@ -76,7 +76,8 @@ impl LogStore {
         make_dir(env.disk.as_ref(), &dir).await?;
         let mut recovered = recover(env.disk.as_ref(), &dir).await?;
         if let Some(tail) = &recovered.tail {
-            // Earlier releases truncated the tail at each start. Without space now, a write fails later.
+            // Preallocates the tail again, because earlier releases truncated it at each start. An error is ignored: if
+            // space is lacking now, a later write fails.
             let _ = tail.file.allocate(segment_bytes);
         }
         let memory = std::mem::take(&mut recovered.memory);
@@ -98,10 +99,10 @@ impl LogStore {
         })
     }
 
-    /// Lets the log go on behind the newest snapshot. One that lacks the last entry of that, or has
-    /// another in its place, is thrown away: the power was cut before it was purged, and all of it that
-    /// was committed is in the snapshot. Votes are not, and are durable before a snapshot of their term
-    /// is: a log that has forgotten them is refused.
+    /// Makes the log continue after the latest snapshot. If the log lacks the snapshot's last entry, or has a different
+    /// entry at that index, its entries are discarded: the power was cut before they were purged, and the committed
+    /// ones are in the snapshot. Votes are not in the snapshot, but a vote is durable before any snapshot of its term.
+    /// So a log whose vote is older than the snapshot has lost data, and is rejected.
     pub(crate) async fn go_on_behind(
         &mut self,
         dir: &Path,
@@ -125,7 +126,7 @@ impl LogStore {
             });
         }
         if is_old {
-            // A purge alone would keep the old entries behind the snapshot's last one.
+            // A purge alone would keep the old entries that follow the snapshot's last entry.
             let emptied = self.truncate_after(purged).await;
             emptied.map_err(io_error("write to", dir))?;
             let moved = self.purge(snapshot).await;
@@ -144,12 +145,12 @@ impl LogStore {
         self.memory().range(&(..))
     }
 
-    /// How far the writer is.
+    /// Returns the progress of the writer.
     pub(crate) fn progress(&self) -> Arc<Progress> {
         self.progress.clone()
     }
 
-    /// Waits until everything so far is durable, the committed index too.
+    /// Waits until all changes so far are durable, including the committed index.
     pub(crate) async fn flush(&self) -> io::Result<()> {
         let (done, durable) = oneshot::channel();
         self.send(Command::Flush(done))?;

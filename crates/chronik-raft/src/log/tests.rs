@@ -1,4 +1,4 @@
-//! The log store on a simulated disk: openraft's suite, restarts, power cuts.
+//! Tests of the log store on a simulated disk: openraft's suite, restarts and power cuts.
 
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ async fn open(disk: &SimDisk, segment_bytes: u64) -> Result<LogStore, RaftStartE
     LogStore::open(&env(disk, no_exit()), dir(), segment_bytes).await
 }
 
-/// A log whose node tells its exit code instead of ending the process.
+/// Opens a log whose node sends its exit code to the returned channel instead of ending the process.
 async fn open_listening_for_the_end(
     disk: &SimDisk,
 ) -> (LogStore, UnboundedReceiver<chronik_io::ExitCode>) {
@@ -92,7 +92,7 @@ async fn what_was_flushed_survives_a_power_cut() {
         .expect("appended");
     log.save_committed(Some(log_id(2, 9))).await.expect("saved");
     log.flush().await.expect("durable");
-    // Nobody waits for this one.
+    // The test does not wait for this append to become durable.
     log.append([entry(2, 20)], IOFlushed::noop())
         .await
         .expect("queued");
@@ -128,7 +128,7 @@ async fn a_conflicting_suffix_stays_truncated_after_a_restart() {
     assert_eq!(all(&log).await, expected);
 }
 
-/// Another program takes every free byte.
+/// Fills the disk, as if another program had taken every free byte.
 fn fill(disk: &SimDisk) {
     let space = disk.incarnation().space(&dir()).expect("it is there");
     disk.set_capacity(Some(space.total - space.available));
@@ -223,7 +223,7 @@ async fn damage_before_a_later_batch_is_reported_and_not_taken_for_a_torn_tail()
     }
     disk.kill();
     let path = super::recovery::segment_path(&dir(), 0);
-    // In the body of the first batch with an entry.
+    // The flipped bit is in the body of the first batch that has an entry.
     assert!(disk.flip_bit(&path, 90, 3));
     disk.evict("*");
     let error = open(&disk, 1 << 20).await.expect_err("damaged");
@@ -264,7 +264,7 @@ async fn what_a_failed_sync_left_in_the_page_cache_is_written_again_before_anyth
     assert_eq!(all(&log).await.len() as u64, kept + 1);
 }
 
-/// Else entries would count as committed whose places others have taken.
+/// If the committed index survived without its batch, the old entries that the batch replaces would count as committed.
 #[tokio::test(start_paused = true)]
 async fn a_torn_batch_leaves_no_committed_index_in_the_segment_it_began() {
     let mut left = std::collections::BTreeSet::new();
@@ -318,7 +318,7 @@ fn items_read_back() {
 #[derive(Clone, Debug)]
 enum Step {
     Append(u64),
-    /// The last entries are void, and one of a new leader takes their place.
+    /// Truncates the last entries, and replaces them with an entry of a new leader.
     Replace(u64),
     Purge(u64),
     Vote,
@@ -337,8 +337,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// Whatever is done, a power cut at any operation leaves the log as it was after some prefix
-    /// of the steps that holds every step that was waited for.
+    /// For any steps, a power cut at any disk operation leaves the log in its state after some prefix of the steps.
+    /// That prefix includes every step whose flush completed.
     #[test]
     fn a_power_cut_at_any_point_leaves_a_prefix_of_what_was_done(
         steps in steps(),
@@ -352,7 +352,7 @@ proptest! {
             .expect("a runtime");
         runtime.block_on(async {
             let disk = disk();
-            // A node whose disk is gone ends itself, and does nothing more.
+            // The node exits when its disk stops. This handler ignores the exit, and the node does nothing more.
             let dead = Exit::with(|_, _| {});
             let mut log = LogStore::open(&env(&disk, dead), dir(), 300)
                 .await

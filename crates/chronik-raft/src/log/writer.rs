@@ -1,9 +1,9 @@
 //! The one task that writes the log.
 //!
-//! It takes everything that is queued, writes it as one batch, syncs once, and only then tells who
-//! waits. A write or sync that fails ends the process: nobody may believe anything after it.
-//! Segments are preallocated, and the last quarter of each is used only when a full disk allows no
-//! new one: elections and deletions then still work.
+//! The task takes all queued commands, writes them as one batch, syncs once, and only then notifies the waiting
+//! callers. A failed write or sync ends the process, because the state on disk is unknown afterwards. Segments are
+//! preallocated, and the last quarter of each is used only when the disk is too full for a new segment, so that
+//! elections and deletions still work then.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ use super::recovery::{MARK_FILE, Recovered, Segment, Tail, segment_path};
 use crate::error::is_transient;
 use crate::types::{LogId, TypeConfig, Vote};
 
-/// What the writer is asked for.
+/// A request to the writer.
 pub(crate) enum Command {
     Vote(Vote, oneshot::Sender<()>),
     Append {
@@ -32,23 +32,23 @@ pub(crate) enum Command {
         last: LogId,
         flushed: IOFlushed<TypeConfig>,
     },
-    /// Goes with the next batch: by itself it is not worth a sync.
+    /// The committed index. It is written with the next batch, because it is not worth a sync of its own.
     Committed(Option<LogId>),
-    /// Goes with the next append or purge.
+    /// A truncation, which is written with the next append or purge.
     Truncate(Option<LogId>),
     Purge(LogId),
-    /// Answers when everything before it is durable.
+    /// Notifies the sender when all earlier commands are durable.
     Flush(oneshot::Sender<()>),
 }
 
-/// What others may know of the writer.
+/// The writer's progress, which other tasks can read.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// When the last vote became durable.
     pub(crate) vote_stored_at: chronik_io::sync::Mutex<Option<InstantOf<TypeConfig>>>,
-    /// One more than the greatest index that is durable; 0 for none.
+    /// One more than the highest durable index; 0 if no entry is durable.
     pub(crate) persisted: AtomicU64,
-    /// Bytes of entries since the start.
+    /// The bytes of entries appended since the start.
     pub(crate) bytes: watch::Sender<u64>,
 }
 
@@ -63,14 +63,14 @@ pub(crate) struct LogWriter {
     next_sequence: u64,
     state: State,
     committed_is_new: bool,
-    /// Truncations that wait for what takes the place of the void entries. For a snapshot Raft also
-    /// truncates entries that this node acknowledged and does not know to be committed: the log must
-    /// keep them until the snapshot is durable, and the purge says that it is.
+    /// Truncations that are held back until an append or purge replaces the truncated entries. To install a snapshot,
+    /// Raft also truncates entries that this node has acknowledged and does not know to be committed. The log must keep
+    /// those entries until the snapshot is durable, which the purge signals.
     truncations: Writer,
     mark: Arc<SyncMark<1>>,
 }
 
-/// What a new segment starts with, so that older ones can go.
+/// The state that each new segment starts with, so that older segments can be removed.
 #[derive(Clone, Copy)]
 struct State {
     vote: Option<Vote>,
@@ -78,7 +78,7 @@ struct State {
     purged: Option<LogId>,
 }
 
-/// A batch in the making.
+/// A batch that is being collected from commands.
 #[derive(Default)]
 struct Gathered {
     body: Writer,
@@ -167,7 +167,7 @@ impl LogWriter {
                 last,
                 flushed,
             } => {
-                // Recovery skips such an entry, so it would be acknowledged and lost.
+                // Recovery skips entries in the purged range, so such an entry would be acknowledged and then lost.
                 assert!(
                     self.state
                         .purged
@@ -200,7 +200,7 @@ impl LogWriter {
         }
     }
 
-    /// `durable` is the state before this batch.
+    /// Writes and syncs the batch. `durable` is the state before this batch.
     async fn write(&mut self, gathered: &mut Gathered, durable: State) -> std::io::Result<()> {
         if self.committed_is_new {
             self.committed_is_new = false;
@@ -245,15 +245,15 @@ impl LogWriter {
         }
         file.commit(bufs, end).await?;
         if has_rolled {
-            // The name counts once something in the file does.
+            // The new file's name must be durable before anything in the file is acknowledged.
             self.env.disk.sync_dir(&self.dir).await?;
         }
         Ok(())
     }
 
-    /// Begins a new segment with the state so far. Its first bytes go out with the next batch, and may
-    /// survive a power cut without that: they must not tell of anything in it. False if disk space or
-    /// a descriptor is lacking, and the current segment has to take the batch.
+    /// Begins a new segment with the durable state. The segment's first bytes are written with the next batch, and may
+    /// survive a power cut without that batch, so they must not reflect anything in it. Returns false if disk space or
+    /// a file descriptor is lacking; the batch then goes into the current segment.
     async fn roll(
         &mut self,
         len: u64,
@@ -282,7 +282,7 @@ impl LogWriter {
         let capacity = (first + len + self.segment_bytes / 4).max(self.segment_bytes);
         match file.allocate(capacity) {
             Err(error) if can_continue(&error) => {
-                // Durably: recovery accepts a torn batch only in the last segment.
+                // The file is removed durably, because recovery accepts a torn batch only in the last segment.
                 drop(file);
                 self.env.disk.remove_file(&path)?;
                 self.env.disk.sync_dir(&self.dir).await?;
@@ -328,7 +328,7 @@ impl LogWriter {
             flushed.io_completed(Ok(()));
         }
         for done in gathered.waiting {
-            // Whoever waited may have given up.
+            // The caller may have stopped waiting.
             let _ = done.send(());
         }
         if gathered.purge {
@@ -336,7 +336,7 @@ impl LogWriter {
         }
     }
 
-    /// Removes the oldest segments as long as nothing in them is needed.
+    /// Removes the oldest segments, as long as all of their entries are purged.
     fn drop_purged(&mut self) {
         while self.closed.front().is_some_and(|segment| {
             segment
@@ -347,7 +347,7 @@ impl LogWriter {
                 return;
             };
             if let Err(error) = self.env.disk.remove_file(&segment.path) {
-                // It only takes room; the next start tries again.
+                // The segment only takes disk space, and the next start tries again.
                 tracing::warn!(event = "metadata_segment_kept", segment = segment.sequence, %error, "cannot remove a segment of the metadata log");
                 self.closed.push_front(segment);
                 return;

@@ -1,8 +1,9 @@
 //! The time of the last contact with the leader, and when each member was last caught up.
 //!
 //! openraft reports a member's matched index and its last response. For each member, the watcher also remembers the
-//! leader's log end at one earlier time. A member that reaches it counts as caught up at that time. So one that keeps
-//! up under load was always caught up recently, unlike one that has stopped. Absent: timers; callers pass the time.
+//! leader's log end at one earlier time. A member that reaches that log end counts as caught up at that time. So a
+//! member that keeps up under load always counts as recently caught up, unlike a member that has stopped. Absent:
+//! timers; callers pass the time.
 
 use std::collections::BTreeMap;
 
@@ -10,42 +11,43 @@ use chronik_types::{CollectBTree, Instant};
 
 use crate::types::Member;
 
-/// What the watcher notes and [`super::RaftNode::metrics`] reads.
+/// The contact times that the watcher records and [`super::RaftNode::metrics`] reads.
 #[derive(Debug, Default)]
 pub(super) struct Contact {
     /// The last message from a leader or, on the leader, the last response of a quorum.
     leader: Option<Instant>,
-    /// The other node that last spoke as the leader, and when.
+    /// The last other node that sent a message as the leader, and when.
     other: Option<(Member, Instant)>,
     /// Empty unless this node is the leader.
     members: BTreeMap<Member, Track>,
 }
 
-/// What the leader remembers of a member.
+/// The leader's record of when a member was caught up.
 #[derive(Clone, Copy, Debug)]
 struct Track {
     caught_up: Option<Instant>,
-    /// A time, and the leader's log end then. A member that reaches it was caught up at that time.
+    /// A time, and the leader's log end at that time. A member that reaches this log end counts as caught up at that
+    /// time.
     goal: (Instant, Option<u64>),
 }
 
 /// A member's progress, as openraft reports it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sight {
-    /// The last entry it is known to have.
+    /// The last entry that the member is known to have.
     pub(super) matched: Option<u64>,
-    /// When the last message that it answered was sent.
+    /// When the leader sent the last request that the member responded to.
     pub(super) heard: Option<Instant>,
 }
 
 impl Contact {
-    /// Another node spoke as the leader.
+    /// Records a message that another node sent as the leader.
     pub(super) fn heard_leader(&mut self, leader: Member, at: Instant) {
         self.other = Some((leader, at));
         self.leader = self.leader.max(Some(at));
     }
 
-    /// A quorum answered this node as its leader.
+    /// Records that a quorum has responded to this node as its leader.
     pub(super) fn heard_quorum(&mut self, at: Instant) {
         self.leader = self.leader.max(Some(at));
     }
@@ -90,10 +92,10 @@ impl Track {
     fn after(self, now: Instant, last: Option<u64>, sight: Sight) -> Self {
         let reached = |end: Option<u64>| sight.matched.is_some() && sight.matched >= end;
         let seen = if reached(last) {
-            // It has the whole log, as of its last response.
+            // The member had the whole log at its last response.
             sight.heard
         } else if reached(self.goal.1) {
-            // Never later than it was heard.
+            // The caught-up time is never later than the member's last response.
             sight.heard.min(Some(self.goal.0))
         } else {
             None
@@ -116,7 +118,8 @@ mod tests {
         Instant::from_nanos(second * 1_000_000_000)
     }
 
-    /// Each look: the time, the last entry of the leader, what the member has, when it was heard.
+    /// Each sample has the time, the leader's last entry, the member's last entry, and the time of the member's last
+    /// response.
     fn caught_up(looks: &[(u64, u64, Option<u64>, u64)]) -> Option<Instant> {
         let mut contact = Contact::default();
         let member = Member::from(2);

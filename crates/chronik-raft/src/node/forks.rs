@@ -1,7 +1,8 @@
-//! Keeps nodes apart whose metadata logs have forked, as after a voter was put back to an older copy of its disk.
+//! Isolates nodes from each other whose metadata logs have forked, for example after a voter was restored from an older
+//! copy of its disk.
 //!
-//! Such nodes take no entry, snapshot or vote from each other, so neither deletes what only it has. One that differs from
-//! the leader of a majority exits. Guards I4 (decision 0060).
+//! Such nodes accept no entry, snapshot or vote from each other, so neither deletes entries that only it has. A node
+//! whose history differs from that of a leader with a majority exits. Guards I4 (decision 0060).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -22,10 +23,10 @@ use crate::types::{LogId, Member};
 
 const CAUSE: &str = "a voter was put back to an older copy of its data directory, and an election without the newest entries followed";
 
-/// For how many election timeouts a node that has fallen silent still prevents votes.
+/// For how many election timeouts the last report of an unresponsive node can still make this node withhold votes.
 const REPORT_LEASES: u32 = 10;
 
-/// What the other nodes have last reported.
+/// The histories that the other nodes have last reported.
 #[derive(Default)]
 pub(super) struct Histories {
     latest: BTreeMap<NodeId, (Member, History, Instant)>,
@@ -41,8 +42,9 @@ struct Withheld {
 }
 
 impl Histories {
-    /// Records a withheld vote, and returns whether to log it: once, when the refusals have lasted for `timeout`.
-    /// A node that resumes after a pause also refuses the queued requests of an election that is already over.
+    /// Records a withheld vote, and returns whether to log it. It is logged once, after the refusals have lasted for
+    /// `timeout`, because a node that resumes after a pause also refuses the queued requests of an election that is
+    /// already over.
     fn withhold(&mut self, entry: LogIndex, now: Instant, timeout: Duration) -> bool {
         self.withheld.take_if(|withheld| withheld.entry != entry);
         let withheld = self.withheld.get_or_insert(Withheld {
@@ -70,7 +72,8 @@ impl RaftNode {
         state.leadership.is_local && state.is_led(self.inner.timing.election_max)
     }
 
-    /// Notes a member's history, and compares its latest one with this node's.
+    /// Records the history that a member has reported, and compares its latest history with this node's. Returns the
+    /// index at which they fork, if they do.
     pub(super) fn fork_with(&self, member: Member, reported: Option<History>) -> Option<LogIndex> {
         let own = self.history();
         let fork = {
@@ -103,8 +106,8 @@ impl RaftNode {
         }
     }
 
-    /// Refuses a second leader of one term, and a leader that would replace committed entries. Neither needs a mark, which
-    /// a new leader has yet to commit.
+    /// Rejects a second leader in the same term, and a leader that would replace committed entries. Neither check needs
+    /// the leader's mark in the history, which a new leader has not committed yet.
     pub(super) fn check_append(
         &self,
         from: Member,
@@ -135,7 +138,8 @@ impl RaftNode {
         Err(RpcError::OtherHistory)
     }
 
-    /// Refuses a candidate that lacks what a third node has committed, which prevents a fork while that node runs.
+    /// Rejects a candidate that lacks entries that a third node has committed. This prevents a fork as long as that
+    /// node is running.
     pub(super) fn check_candidate(&self, last: Option<LogId>) -> Result<(), RpcError> {
         // Raft itself refuses a log that is behind this node's.
         let Some(own) = self.history().filter(|_| last >= self.inner.log.last()) else {
@@ -159,7 +163,7 @@ impl RaftNode {
         Err(RpcError::OtherHistory)
     }
 
-    /// Asks the voters for their histories while this node has no leader. A single node has no timer.
+    /// Requests the voters' histories while this node has no leader. A single node runs no timer for this.
     pub(super) async fn compare_histories(self, network: Network) {
         let (lease, mut metrics) = (self.inner.timing.election_max, self.inner.raft.metrics());
         while !self.inner.stopping.load(Ordering::Acquire) {

@@ -35,7 +35,7 @@ impl fmt::Display for MembershipError {
 impl std::error::Error for MembershipError {}
 
 impl RaftNode {
-    /// Adds a member that gets the log and does not vote. One that is there already stays as it is.
+    /// Adds a member that replicates the log and does not vote. An existing member is left unchanged.
     pub fn add_learner(
         &self,
         member: Member,
@@ -52,8 +52,8 @@ impl RaftNode {
         })
     }
 
-    /// Makes these members the voters. A voter that is not among them stays a learner with `retain`,
-    /// and otherwise leaves the quorum.
+    /// Makes these members the voters. Any other voter becomes a learner if `retain` is set, and otherwise leaves the
+    /// quorum.
     pub fn change_voters(
         &self,
         voters: BTreeSet<Member>,
@@ -65,7 +65,7 @@ impl RaftNode {
         })
     }
 
-    /// Takes a learner out.
+    /// Removes a learner from the quorum.
     pub fn remove_learner(&self, member: Member) -> BoxFuture<'_, Result<(), MembershipError>> {
         Box::pin(async move {
             let change = ChangeMembers::RemoveNodes(BTreeSet::from([member]));
@@ -74,8 +74,9 @@ impl RaftNode {
         })
     }
 
-    /// The leader's heartbeat connection has closed. If the leadership is unchanged when its lease expires, this voter
-    /// starts a pre-vote without waiting for the election timeout. That does not disturb a live leader.
+    /// Handles the closing of the leader's heartbeat connection. If the leadership is unchanged when the leader's lease
+    /// expires, this voter starts a pre-vote without waiting for the election timeout. A pre-vote does not disturb a
+    /// live leader.
     pub fn leader_lost(&self, leader: Member) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let before = *self.inner.leadership.borrow();

@@ -1,10 +1,9 @@
 //! Forces a new set of voters on a node whose quorum has lost its majority.
 //!
-//! The node installs a snapshot of its own making, as if a leader of a much later term had sent it. That
-//! is one durable step: after a crash the node has either its old log or the recovered one. The other
-//! survivors get the snapshot through ordinary replication. This breaks I4 for the entries that only the
-//! lost voters have, so the caller must keep those voters out.
-//! Absent: deciding whether the majority is lost.
+//! The node builds a snapshot itself and installs it, as if a leader of a much later term had sent it. That is one
+//! durable step: after a crash the node has either its old log or the recovered one. The other survivors get the
+//! snapshot through ordinary replication. This breaks I4 for the entries that only the lost voters have, so the caller
+//! must keep those voters out. Absent: deciding whether the majority is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +18,10 @@ use super::membership::MembershipError;
 use crate::types::{Address, Member, SnapshotMeta, StoredMembership, Vote};
 use crate::wire::{log_id, term_of};
 
-/// More terms than the lost voters can have used without this node.
+/// The number of terms to skip: more than the lost voters can have used without this node.
 const TERM_GAP: u64 = 1_000_000;
-/// The same for entries. A broker epoch is the index of an entry, so none is given twice.
+/// The number of indexes to skip: more than the lost voters can have used. A broker epoch is the index of an entry, so
+/// the gap ensures that no broker epoch is assigned twice.
 const INDEX_GAP: u64 = 1_000_000_000;
 
 /// The last entry of a log. Of two logs, the one with the greater position is more complete.
@@ -29,7 +29,7 @@ const INDEX_GAP: u64 = 1_000_000_000;
 pub struct LogPosition {
     /// The term in which the entry was written.
     pub term: u64,
-    /// Its index.
+    /// The entry's index.
     pub index: LogIndex,
 }
 
@@ -38,7 +38,7 @@ pub struct LogPosition {
 pub struct ForcedQuorum {
     /// The result of [`RaftNode::image_of_whole_log`].
     pub image: MetadataImage,
-    /// The records to apply to it.
+    /// The records to apply to `image`.
     pub records: Vec<MetadataRecord>,
     /// The new voters.
     pub voters: BTreeSet<Member>,
@@ -56,7 +56,8 @@ impl RaftNode {
         })
     }
 
-    /// Whether these members could elect a leader. During a change of voters that takes two majorities.
+    /// Whether these members could elect a leader. During a change of voters, that requires a majority of both the old
+    /// and the new voters.
     #[must_use]
     pub fn is_majority(&self, members: &BTreeSet<Member>) -> bool {
         let metrics = self.inner.raft.metrics();
@@ -69,7 +70,7 @@ impl RaftNode {
     /// committed: the lost voters may have committed them.
     #[must_use]
     pub fn image_of_whole_log(&self) -> MetadataImage {
-        // In this order, no purge can leave a gap between the image and the entries.
+        // The entries are read before the image, so that a concurrent purge cannot leave a gap between the two.
         let entries = self.inner.log.entries();
         let mut image = MetadataImage::clone(&self.inner.image.borrow());
         for entry in entries {
@@ -106,7 +107,8 @@ impl RaftNode {
                 },
                 snapshot: image.encode(),
             };
-            // openraft takes snapshots only from another member. No directory has this id.
+            // openraft accepts snapshots only from another member, so the sender gets a directory id that no real
+            // directory has.
             let sender = Member {
                 directory_id: DirectoryId::new(Uuid::from_bytes([0xff; 16])),
                 ..self.member()

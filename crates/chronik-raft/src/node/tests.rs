@@ -1,4 +1,5 @@
-//! A sole voter: leads, applies, restarts from log and snapshot, and sends its snapshot to a learner.
+//! Tests of a sole voter: it leads, applies entries, restarts from its log and snapshot, and sends its snapshot to a
+//! learner.
 
 mod power_cut;
 mod quorum;
@@ -33,7 +34,7 @@ async fn start(disk: &SimDisk) -> RaftNode {
     RaftNode::start(options).await.expect("starts")
 }
 
-/// A test that waits for what never comes fails after a minute of virtual time.
+/// Awaits `wait`, and fails the test after a minute of virtual time.
 async fn in_time<T>(wait: impl Future<Output = T>) -> T {
     let minute = std::time::Duration::from_secs(60);
     tokio::time::timeout(minute, wait)
@@ -164,7 +165,7 @@ async fn a_restart_from_a_snapshot_and_the_log_behind_it_gives_the_same_image() 
         .expect("reaches it");
     assert_eq!(again.next_producer_id(), image.next_producer_id());
     assert!(node.metrics().snapshot.is_some());
-    // What it writes now builds on both.
+    // New entries build on both the snapshot and the log.
     let image = write(&node, 1).await;
     assert_eq!(image.next_producer_id(), ProducerId::new(13_000));
 }
@@ -252,21 +253,21 @@ async fn a_node_whose_log_lacks_what_it_had_ends_and_says_what_to_do() {
     assert!(reason.contains("Move the data directory aside and restart"));
 }
 
-/// Hands messages from node to node, unless they are to be lost.
+/// A transport that passes messages between the nodes, except those that `loss` drops.
 #[derive(Debug, Default)]
 struct Wire {
     nodes: Mutex<BTreeMap<Member, RaftNode>>,
-    /// Who has sent what, also if it was lost.
+    /// The sender and kind of every message, including the dropped ones.
     sent: watch::Sender<Vec<(Member, RpcKind)>>,
     loss: Mutex<Option<Loss>>,
 }
 
-/// What does not arrive.
+/// The messages that are dropped.
 #[derive(Clone, Copy, Debug)]
 enum Loss {
-    /// Whatever this member sends or is sent.
+    /// All messages from or to this member.
     Everything(Member),
-    /// What a leader tells this member.
+    /// Appends and heartbeats to this member.
     Appends(Member),
 }
 
@@ -307,7 +308,8 @@ impl Transport for Wire {
 async fn start_on(wire: &Arc<Wire>, disk: &SimDisk, id: u64) -> RaftNode {
     let me = Member::from(id);
     let world = Env {
-        // Voters that draw the same timeouts would ask for votes at the same time.
+        // Each voter has its own seed, because voters with the same random timeouts would request votes at the same
+        // time.
         rng: Rng::seeded(id),
         ..env(disk, no_exit())
     };

@@ -1,9 +1,10 @@
 //! A Raft leader without timely responses from a majority stops its heartbeats.
 //!
-//! It cannot commit. Its heartbeats would prevent an election, for ever if it is too far from the other voters. They would
-//! also tell the members that are cut off with it that they have a controller. So it probes the voters instead, until
-//! a majority responds promptly again. Voters that are down still get heartbeats: they could return with old copies of
-//! their disks, and elect a leader unnoticed. That rules out openraft's `quorum_loss_probe_interval`. Keeps I12.
+//! Such a leader cannot commit. Its heartbeats would prevent an election, for ever if it is too far from the other
+//! voters. They would also make the members that are cut off with it assume that they have a controller. So the leader
+//! probes the voters instead, until a majority responds promptly again. Voters that are down still get heartbeats,
+//! because they could return with old copies of their disks, and elect a leader unnoticed. That rules out openraft's
+//! `quorum_loss_probe_interval`. Maintains I12.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,12 +21,12 @@ use crate::network::Network;
 use crate::reachability::{Reachability, Response};
 use crate::types::{Address, Member, TypeConfig};
 
-/// The leases without a majority's response before the leader probes the voters.
+/// The number of leases without a majority's response after which the leader probes the voters.
 const PATIENCE: u32 = 2;
 
 type Metrics = RaftMetrics<TypeConfig>;
 
-/// Ends with the core.
+/// Pauses the leader's heartbeats whenever no majority responds. Runs until openraft's core stops.
 pub(super) async fn make_way(network: Network, raft: Raft) {
     let logged_term = AtomicU64::new(0);
     while let Some((term, answered)) = until(&raft, leads_others).await {
@@ -52,7 +53,8 @@ pub(super) async fn make_way(network: Network, raft: Raft) {
     }
 }
 
-/// Runs until it is dropped. Calls `on_pause` whenever a running voter is left without heartbeats.
+/// Probes the other voters until the future is dropped. Calls `on_pause` whenever a running voter is left without
+/// heartbeats.
 async fn probe_voters(network: &Network, raft: &Raft, on_pause: impl Fn()) {
     let members = raft.metrics().borrow_watched().membership_config.clone();
     let others: Vec<_> = members
@@ -112,7 +114,7 @@ fn leads_others(now: &Metrics) -> Option<(u64, Option<InstantOf<TypeConfig>>)> {
     (now.state == ServerState::Leader && has_others).then_some((now.current_term, answered))
 }
 
-/// Waits until `look` returns a value; `None` once the core has ended.
+/// Waits until `check` returns a value. Returns `None` once the core has stopped.
 async fn until<T>(raft: &Raft, look: impl Fn(&Metrics) -> Option<T>) -> Option<T> {
     let mut metrics = raft.metrics();
     loop {

@@ -20,7 +20,7 @@ use crate::log::Progress;
 use crate::options::RaftOptions;
 use crate::types::{Runtime, TypeConfig};
 
-/// Starts watching; the receiver follows the leadership.
+/// Starts the watcher tasks, and returns a receiver of the leadership.
 pub(super) fn spawn(
     options: &RaftOptions,
     raft: &Raft,
@@ -32,7 +32,7 @@ pub(super) fn spawn(
     let (sender, receiver) = watch::channel(Leadership::default());
     let exit = options.env.exit.clone();
     let watched = watch_core(options.clone(), raft.clone(), sender, contact, stopping);
-    // Every tick wakes both. As two tasks they would also wake a second thread.
+    // Both watchers share one task, because every tick wakes both, and two tasks would also wake a second thread.
     task::spawn_owner(&exit, "raft watcher", async {
         futures_util::future::join(watched, other_watcher).await;
     });
@@ -50,7 +50,8 @@ async fn watch_core(
     stopping: Arc<AtomicBool>,
 ) {
     let mut metrics = raft.metrics();
-    // Only the receiver may keep the core's channels: a handle would hide its end.
+    // Only the metrics receiver is kept, because a `Raft` handle would keep the core's channels open after the core has
+    // stopped.
     drop(raft);
     let reason = loop {
         let (now, running) = {
@@ -114,14 +115,14 @@ fn note_contact(
     contact.look(now, metrics.last_log_index, members);
 }
 
-/// The moment that was this long ago.
+/// Returns the instant that lies `elapsed` before `now`.
 fn before(now: Instant, elapsed: Duration) -> Instant {
     let elapsed = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
     Instant::from_nanos(now.as_nanos().saturating_sub(elapsed))
 }
 
-/// Our own trigger, by bytes and time: openraft's counts entries, and ours differ by five orders
-/// of magnitude in size. Ends with the log.
+/// Triggers snapshots by bytes and time. openraft's own trigger counts entries, but metadata entries differ in size by
+/// five orders of magnitude. Runs until the log is closed.
 async fn trigger_snapshots(options: RaftOptions, raft: Raft, mut written: watch::Receiver<u64>) {
     let (clock, limits) = (options.env.clock.clone(), options.snapshots);
     let mut covered = 0;

@@ -156,7 +156,8 @@ impl Node {
         self.log.append_marker(NOW, LeaderEpoch::new(0), &marker)
     }
 
-    /// Writes one record in epoch 0 of the first protocol. Its value tells how its transaction ends.
+    /// Writes one record in epoch 0 of transaction version 1. The record's value shows whether its transaction will
+    /// abort.
     pub(super) fn try_write(
         &self,
         id: i64,
@@ -208,7 +209,7 @@ impl Node {
         pairs.map(|(id, first)| (id.get(), first.get())).collect()
     }
 
-    /// What a `read_committed` consumer gets in fetches of at most `bytes`.
+    /// Returns the records that a `read_committed` consumer gets with fetches of at most `bytes`.
     pub(super) fn consume(&self, start: Offset, bytes: usize) -> Records {
         let end = self.log.last_stable_offset(self.log.offsets().log_end);
         let (mut from, mut consumed) = (start, Records::new());

@@ -1,4 +1,4 @@
-//! The files that transactions add: their stored form, and what happens when they or segments are damaged.
+//! The files that transactions add: their stored format, and what happens when these files or the segments are corrupt.
 
 use std::path::Path;
 
@@ -85,7 +85,7 @@ const CHANGES: [Change; 5] = [
     |world| change_index(world, Vec::clear),
     |world| change_index(world, |bytes| bytes.truncate(34 * 100)),
     |world| change_index(world, |bytes| bytes[34 * 5..34 * 9].fill(0)),
-    // Another producer id: the entry still looks valid.
+    // Changes a producer id, so that the entry still looks valid.
     |world| change_index(world, |bytes| bytes[34 * 7 + 9] ^= 4),
 ];
 
@@ -157,7 +157,7 @@ async fn no_outcome_is_guessed_from_a_corrupt_marker_and_a_repair_restores_it() 
     let other = with_aborts().await;
     let stored = stored_batches(&other.log);
     let at = stored[0].1.len() + stored[1].1.len();
-    // The type of the first marker, which then reads as a commit, and its magic byte.
+    // Corrupts first the type of the first marker, which then reads as a commit, and then its magic byte.
     for byte in [at + 69, at + 16] {
         let damage = |world: &SimWorld| {
             assert!(world.disk.damage(&file(0, "log"), |bytes| bytes[byte] ^= 1));
@@ -168,7 +168,7 @@ async fn no_outcome_is_guessed_from_a_corrupt_marker_and_a_repair_restores_it() 
             let view = node.log.stable_view(node.log.offsets().log_end);
             let found = node.log.read_aborted(Offset::ZERO..Offset::new(2), view);
             assert!(matches!(found, Err(ReadError::UnknownOutcomes { .. })));
-            // The next snapshot remembers that its transactions are unverified.
+            // The next snapshot records that its transactions are unverified.
             node.plain("more");
             node = node.restart().await;
         }

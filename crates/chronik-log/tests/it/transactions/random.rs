@@ -15,10 +15,11 @@ use crate::support::SimWorld;
 
 #[derive(Clone, Copy, Debug)]
 enum Op {
-    /// The result applies if the write opens a transaction.
+    /// A write with a producer id and a key. If it opens a transaction, the flag decides whether that transaction
+    /// commits.
     Write(i64, u8, bool),
     End(i64),
-    /// Enough transactions to fill a block of the index.
+    /// Aborts enough transactions to fill a block of the index.
     AbortMany(i64),
     Plain(u8),
     Truncate(i64),
@@ -36,7 +37,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => id.prop_map(Op::AbortMany),
         8 => key.prop_map(Op::Plain),
         4 => (1..9_i64).prop_map(Op::Truncate),
-        // Back into earlier segments and their snapshots.
+        // Larger truncations reach back into earlier segments and their snapshots.
         2 => (9..60_i64).prop_map(Op::Truncate),
         2 => (0..8_i64).prop_map(Op::DeleteTenths),
         1 => Just(Op::Reset),
@@ -45,17 +46,17 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// What outlives the power cuts.
+/// The test's transaction coordinator, whose state survives the power cuts.
 #[derive(Default)]
 struct Coordinator {
-    /// By the offset of each transactional record, how its transaction ends.
+    /// The outcome of each record's transaction, by the offset of the record.
     decided: BTreeMap<Offset, TransactionResult>,
-    /// Compaction has relied on the records below it, so no truncation reaches them.
+    /// Compaction has relied on the records below this offset, so the test never truncates them.
     high_watermark: Offset,
 }
 
 impl Coordinator {
-    /// How the producer's open transaction ends.
+    /// Returns the planned outcome of the producer's open transaction.
     fn result(&mut self, node: &Node, id: i64) -> Option<TransactionResult> {
         self.decided.split_off(&node.log.offsets().log_end);
         let known = node.log.producers().into_iter().find(|p| p.id.get() == id);
@@ -77,7 +78,7 @@ impl Coordinator {
         node.mark(marker).map(drop)
     }
 
-    /// Whether the operation succeeded.
+    /// Runs one operation, and returns whether it succeeded.
     async fn run(&mut self, node: &Node, op: Op) -> bool {
         let (log, offsets) = (&node.log, node.log.offsets());
         let (start, end) = (offsets.log_start, offsets.log_end);
@@ -116,13 +117,14 @@ impl Coordinator {
     }
 }
 
-/// A power cut can bring back unsynced records that a `quorum-memory` log had removed. Replication
-/// removes them again, but the coordinator here would not know their transactions.
+/// Syncs a `quorum-memory` log, because a power cut could otherwise bring back records whose removal was not synced. In
+/// a cluster, replication would remove them again, but the test's coordinator would not know their transactions.
 async fn sync_removals(node: &Node) -> bool {
     node.log.durability() == Durability::QuorumFsync || node.log.flush_to_disk().await.is_ok()
 }
 
-/// Postpones the power cut, which a background thread could otherwise reach during `read`. `None` after the cut.
+/// Runs `read` with the power cut postponed, because a background thread could otherwise trigger it meanwhile. Returns
+/// `None` if the power is already cut.
 fn with_power<T>(node: &Node, read: impl FnOnce(&Node) -> T) -> Option<T> {
     let disk = &node.world.disk;
     let ops_left = disk.cancel_crash()?;
@@ -131,14 +133,14 @@ fn with_power<T>(node: &Node, read: impl FnOnce(&Node) -> T) -> Option<T> {
     Some(value)
 }
 
-/// By key, the offset of its last committed record.
+/// Returns the offset of each key's last committed record.
 fn latest_values(node: &Node) -> BTreeMap<String, i64> {
     let consumed = node.consume(node.log.offsets().log_start, 1 << 20);
     let by_key = consumed.into_iter().map(|(offset, (key, _))| (key, offset));
     by_key.collect()
 }
 
-/// Each producer with data in the log goes on after its last batch there.
+/// Checks that each producer with data in the log has the sequence of its last batch in the log.
 fn check_sequences(node: &Node) {
     let stored = stored_batches(&node.log);
     let headers = stored.iter().map(|(header, _)| header);
@@ -171,7 +173,7 @@ async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
             cleaner_bytes_per_second: None,
             ..MaintenanceOptions::default()
         },
-        // The snapshot of a few producers counts as large then.
+        // With this value, the snapshot of a few producers counts as large.
         index_sync_bytes: 600,
         bypass_bytes: (seed & 32 == 0).then_some(1),
         ..by_hand()

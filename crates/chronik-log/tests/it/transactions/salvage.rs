@@ -1,4 +1,4 @@
-//! Dropping a corrupt batch costs its own records, and changes no known outcome.
+//! Dropping a corrupt batch loses only its own records, and changes no known outcome of a transaction.
 
 use chronik_io::fs::Disk as _;
 use chronik_log::{LogConfig, LogError};
@@ -9,7 +9,8 @@ use super::fixture::*;
 
 const BATCHES: usize = 16;
 
-/// Two producers whose transactions overlap, with every order of outcomes, and a wrong bit in one batch.
+/// Returns a log in which the transactions of two producers overlap, in every order of outcomes, and one batch has a
+/// flipped bit.
 async fn damaged(batch: usize, loses_snapshot: bool) -> Node {
     let node = Node::new(LogConfig::default()).await;
     for (one, other) in [
@@ -36,7 +37,7 @@ async fn damaged(batch: usize, loses_snapshot: bool) -> Node {
     .await
 }
 
-/// Returns how many transactions were aborted for their lost outcome.
+/// Drops the corrupt range. Returns how many transactions were aborted because their outcome was lost.
 async fn salvage(node: &Node) -> Result<usize, LogError> {
     let [range] = &node.log.survey_damage()?[..] else {
         panic!("not one range")
@@ -96,7 +97,7 @@ async fn a_commit_is_kept_before_an_abort_marker_that_no_index_lists() {
         .iter()
         .map(|(_, bytes)| bytes.len())
         .sum();
-    // As compaction leaves it.
+    // An abort marker without records, as compaction leaves it.
     node.end(1, Abort);
     let node = node
         .restart_after(|world| assert!(world.disk.flip_bit(&file(0, "log"), end as u64 - 2, 0)))

@@ -1,4 +1,4 @@
-//! The power is cut while a learner takes over a snapshot that has another entry where its log has one.
+//! A power cut while a learner installs a snapshot whose last entry conflicts with an entry in the learner's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,17 +24,18 @@ use crate::transport::NoTransport;
 use crate::types::{Address, Entry, Member, SnapshotMeta, StoredMembership};
 use crate::wire::log_id;
 
-/// So small that the log has several, and that the purge after an installation begins one.
+/// Segments are so small that the log has several, and that the purge after an installation starts a new one.
 const SEGMENT_BYTES: u64 = 280;
 
-/// Member 2 leads, member 1 learns.
+/// Member 2 is the leader, and member 1 is a learner.
 fn membership() -> Membership<Member, Address> {
     let nodes = [1_u64, 2].map(|id| (Member::from(id), Address::default()));
     let voters = BTreeSet::from([Member::from(2)]);
     Membership::new(vec![voters], BTreeMap::from(nodes)).expect("valid")
 }
 
-/// What the learner has acknowledged. The cluster has committed the first five, and then others.
+/// The entries that the learner has acknowledged. The cluster has committed the first five, followed by different
+/// entries.
 fn acknowledged() -> Vec<Entry> {
     let entry = |index| Entry {
         log_id: log_id(1, index),
@@ -46,7 +47,7 @@ fn acknowledged() -> Vec<Entry> {
     (0..10).map(entry).collect()
 }
 
-/// A disk with these entries, of which the learner knows three to be committed.
+/// Returns a disk whose log has the entries of [`acknowledged`], of which the learner knows three to be committed.
 async fn with_a_log() -> SimDisk {
     let disk = disk();
     let opened = LogStore::open(&env(&disk, no_exit()), dir(), SEGMENT_BYTES).await;
@@ -71,7 +72,7 @@ async fn start(disk: &SimDisk, exit: Exit) -> RaftNode {
     started.expect("starts by itself")
 }
 
-/// The leader says something.
+/// Sends a request from the leader to `node`.
 async fn tell(node: &RaftNode, kind: RpcKind, body: &[u8]) -> Result<Bytes, RpcError> {
     let envelope = Envelope {
         cluster_id: None,
@@ -93,14 +94,15 @@ async fn install(node: &RaftNode) -> Result<Bytes, RpcError> {
     tell(node, RpcKind::SnapshotChunk, &chunk).await
 }
 
-/// Installs the snapshot until the disk stops at its `step`th operation; false if it never does.
+/// Installs the snapshot, with a power cut at the disk's `step`th operation. Returns false if the installation finishes
+/// before the cut.
 async fn is_cut(disk: &SimDisk, step: u64) -> bool {
-    // A node whose disk is gone ends itself, and does nothing more.
+    // The node exits when its disk stops. This handler ignores the exit, and the node does nothing more.
     let node = start(disk, Exit::with(|_, _| {})).await;
     disk.crash_after_ops(step);
     let installation = async {
         install(&node).await.expect("installed");
-        // The answer does not wait for old segments to go.
+        // Waits for the removal of the old segments, which continues after the response.
         tokio::time::sleep(Duration::from_secs(1)).await;
     };
     tokio::select! {
@@ -110,7 +112,7 @@ async fn is_cut(disk: &SimDisk, step: u64) -> bool {
     }
 }
 
-/// Whether the node has the snapshot. If not, it has all that it had.
+/// Whether the node has the snapshot. If not, checks that it still has all of its old entries.
 async fn has_snapshot(node: &RaftNode) -> bool {
     let mut log = node.inner.log.clone();
     let state = log.get_log_state().await.expect("readable");
@@ -128,7 +130,7 @@ async fn has_snapshot(node: &RaftNode) -> bool {
     has_snapshot
 }
 
-/// The leader begins anew, and the log goes on behind the snapshot.
+/// Checks that the leader can send the snapshot again, and that the log then continues after the snapshot.
 async fn go_on(disk: &SimDisk, node: RaftNode) {
     install(&node).await.expect("installed");
     let next = Entry {
@@ -151,7 +153,8 @@ async fn go_on(disk: &SimDisk, node: RaftNode) {
     assert_eq!(entries, [next]);
 }
 
-/// What a cut at this step left: whether the snapshot is there. `None` if there is no such step.
+/// Cuts the power at `step`, and returns whether the snapshot survived. Returns `None` if the installation has fewer
+/// steps.
 async fn cut(slow: &str, step: u64, seed: u64) -> Option<bool> {
     let disk = with_a_log().await;
     let (min, max) = (Duration::from_millis(10), Duration::from_millis(10));
@@ -172,7 +175,7 @@ async fn cut(slow: &str, step: u64, seed: u64) -> Option<bool> {
 #[test]
 fn a_power_cut_at_any_step_of_an_installation_leaves_the_old_log_or_the_snapshot() {
     let mut left = BTreeSet::new();
-    // Log and snapshot are written at the same time: each is the later one once.
+    // The log and the snapshot are written concurrently, so each is made the slower one in turn.
     for slow in ["*.raftlog", "*.snapshot*"] {
         for seed in 0..10 {
             for step in 1.. {

@@ -1,5 +1,5 @@
-//! Three voters: one that was away unseats nobody, a leader hands over to whom it asks, and one without
-//! a majority says what it lacks.
+//! Tests of three voters: a returning voter does not depose the leader, a leader transfers its leadership to the chosen
+//! voter, and a leader without a majority reports the stalled step.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::rpc::RpcKind;
 use crate::testing::disk;
 use crate::types::{Address, Member};
 
-/// Three voters that have something in common. The first leads them in this term.
+/// Returns three voters that have committed an entry, and the term in which the first voter leads.
 async fn three_voters(wire: &Arc<Wire>, disks: &[SimDisk; 3]) -> ([RaftNode; 3], u64) {
     let nodes = [
         start_on(wire, &disks[0], 1).await,
@@ -25,7 +25,7 @@ async fn three_voters(wire: &Arc<Wire>, disks: &[SimDisk; 3]) -> ([RaftNode; 3],
     let formed = nodes[0].initialize(members.into()).await;
     assert!(formed.expect("initialises"));
     let term = term_as_leader(&nodes[0]).await;
-    // Before that it takes no entries.
+    // The leader accepts no entries until a majority has responded.
     let raft = nodes[0].inner.raft.wait(None);
     let is_heard = raft.metrics(|now| now.last_quorum_acked.is_some(), "a majority answers");
     in_time(is_heard).await.expect("it runs");
@@ -33,7 +33,7 @@ async fn three_voters(wire: &Arc<Wire>, disks: &[SimDisk; 3]) -> ([RaftNode; 3],
     (nodes, term)
 }
 
-/// The first of them writes, and all follow it in this term.
+/// Writes an entry on the first node, and checks that all nodes apply it and follow that node in `term`.
 async fn go_on(nodes: [&RaftNode; 3], term: u64) {
     let leader = nodes[0].member();
     let image = write(nodes[0], 1).await;
@@ -47,8 +47,7 @@ async fn go_on(nodes: [&RaftNode; 3], term: u64) {
     }
 }
 
-/// Waits until a voter has asked the two others three times, for their votes or whether it would get
-/// them.
+/// Waits until a voter has sent three rounds of vote or pre-vote requests to the two others.
 async fn asks_for_votes(wire: &Wire, voter: Member) {
     let asks = |(from, kind): &&(Member, RpcKind)| {
         *from == voter && matches!(kind, RpcKind::PreVote | RpcKind::Vote)
@@ -80,7 +79,7 @@ async fn a_voter_that_starts_with_an_older_log_and_hears_no_leader_unseats_nobod
     disks[2].crash_losing_unsynced();
     write(&one, 3).await;
 
-    // The others hear it, and answer.
+    // The returning voter gets no appends, but the others receive its requests and respond.
     *wire.loss.lock().unwrap() = Some(Loss::Appends(away));
     let three = start_on(&wire, &disks[2], 3).await;
     asks_for_votes(&wire, away).await;
@@ -98,12 +97,12 @@ async fn a_leader_hands_over_to_whom_it_asks_without_an_election_timeout() {
     assert_eq!(term_as_leader(heir).await, term + 1);
     let sent = wire.sent.borrow();
     assert!(sent.contains(&(leader.member(), RpcKind::TransferLeader)));
-    // Whoever misses a leader asks first whether the others miss it too.
+    // A voter whose election timeout expires sends pre-votes first, so their absence shows that no timeout expired.
     let is_missed = sent.iter().any(|(_, kind)| *kind == RpcKind::PreVote);
     assert!(!is_missed, "{:?}", *sent);
 }
 
-/// It has the entry on its own disk, which the step `persist` would be about.
+/// The leader has the entry on its own disk, so the stalled step is `commit` and not `persist`.
 #[tokio::test(start_paused = true)]
 async fn a_leader_without_a_majority_reports_that_the_step_commit_is_stalled() {
     let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk(), disk()]);
