@@ -1,9 +1,9 @@
-//! The seam: every file, socket, clock, random number and task of a node comes through here.
+//! The I/O layer: a node gets all its files, sockets, clocks, random numbers and tasks from this crate.
 //!
-//! Two worlds stand behind it. The real one is rustix and tokio. With the feature `sim`, sockets
-//! and time are turmoil's and the disk is [`fs::Disk`] in memory, so a whole cluster runs in one
-//! thread and a seed replays it. Nothing above this crate asks which world it is in.
-//! Absent: no knowledge of Kafka, logs or metadata.
+//! There are two implementations. The real one uses rustix and tokio. With the feature `sim`, sockets and time come
+//! from turmoil and the disk is an in-memory [`fs::Disk`], so a whole cluster runs in one thread and a seed reproduces
+//! the run. The crates above this one never check which implementation they use. Absent: any knowledge of Kafka, logs
+//! or metadata.
 
 pub mod allocator;
 pub mod env;

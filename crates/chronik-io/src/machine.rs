@@ -1,6 +1,6 @@
 //! Facts about the machine: its name and memory. Absent: anything a simulation would vary.
 
-/// The host's name, or `localhost` where it has none that is text.
+/// The host name, or `localhost` if it is empty.
 #[must_use]
 pub fn host_name() -> String {
     let name = rustix::system::uname()
@@ -26,7 +26,7 @@ pub fn is_world_readable(path: &std::path::Path) -> bool {
 #[cfg(target_os = "linux")]
 #[must_use]
 pub fn memory_bytes() -> Option<u64> {
-    // Not `sysinfo`, whose wrapper cannot report that a sandbox lacks it.
+    // The `sysinfo` system call is not used, because its wrapper cannot report that a sandbox lacks it.
     let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = meminfo
         .lines()
@@ -62,7 +62,7 @@ fn cgroup_memory_limit(cgroups: &str, mount: &std::path::Path) -> Option<u64> {
     cgroups.lines().filter_map(lowest).min()
 }
 
-/// Bytes of main memory, where the system tells.
+/// The size of main memory in bytes, if the system reports it.
 #[cfg(not(target_os = "linux"))]
 #[must_use]
 pub fn memory_bytes() -> Option<u64> {
@@ -72,7 +72,7 @@ pub fn memory_bytes() -> Option<u64> {
     None
 }
 
-/// The most open files of a process, on a system whose hard limit does not show that.
+/// The system's limit on the open files of a process, on systems where the hard limit does not reflect it.
 #[must_use]
 pub fn system_open_files_max() -> Option<u64> {
     #[cfg(target_os = "macos")]
@@ -81,11 +81,11 @@ pub fn system_open_files_max() -> Option<u64> {
     None
 }
 
-/// The size of a page of memory. A simulation has 4 KiB on every machine.
+/// The size of a memory page. In a simulation it is 4 KiB on every machine.
 #[must_use]
 pub fn page_bytes() -> u64 {
     static BYTES: std::sync::LazyLock<u64> = std::sync::LazyLock::new(|| {
-        // SAFETY: the call takes no memory of ours.
+        // SAFETY: the call takes no pointers.
         #[allow(unsafe_code)]
         let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
         u64::try_from(bytes).unwrap_or(4096)
@@ -93,7 +93,7 @@ pub fn page_bytes() -> u64 {
     if cfg!(feature = "sim") { 4096 } else { *BYTES }
 }
 
-/// Processors this process may use; 1 where the system does not tell.
+/// The number of processors that this process may use, or 1 if the system does not report it.
 #[must_use]
 pub fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
@@ -108,7 +108,7 @@ pub fn open_files_max() -> usize {
     })
 }
 
-/// The error of a file that is not opened because there are too many open already.
+/// The error EMFILE (too many open files).
 #[must_use]
 pub fn too_many_open_files() -> std::io::Error {
     rustix::io::Errno::MFILE.into()

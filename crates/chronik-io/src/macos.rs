@@ -1,4 +1,4 @@
-//! What Linux has in `/proc`, from the system calls of macOS (sysctl(3), libproc.h, statfs(2)).
+//! The macOS system calls for the information that Linux provides in `/proc` (sysctl(3), libproc.h, statfs(2)).
 
 #![allow(unsafe_code)]
 
@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use crate::ProcessUsage;
 
-/// An integer of the kernel. Both architectures are little-endian, so one of 32 bits fills the lower half.
+/// Reads an integer kernel parameter. Both supported architectures are little-endian, so a 32-bit value fills the lower
+/// half of the result.
 pub(crate) fn sysctl(name: &CStr) -> Option<u64> {
     let (mut value, mut len) = (0_u64, size_of::<u64>());
     // SAFETY: the name ends with a zero, `value` has `len` bytes, and no new value is passed.
@@ -58,7 +59,7 @@ pub(crate) fn process_usage() -> Option<ProcessUsage> {
     })
 }
 
-/// By the name that Linux has for it, if there is one.
+/// The type of a filesystem, under its Linux name if it has one.
 pub(crate) fn filesystem(stat: &rustix::fs::StatFs) -> Option<&'static str> {
     let name = stat.f_fstypename.map(i8::cast_unsigned);
     Some(match CStr::from_bytes_until_nul(&name).ok()?.to_bytes() {

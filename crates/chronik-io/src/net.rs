@@ -1,4 +1,4 @@
-//! Sockets: tokio's, or turmoil's in simulation. The two have the same shape.
+//! Sockets: tokio's, or turmoil's in simulation. Both have the same API.
 //!
 //! Callers may use what both offer: `bind`, `accept`, `connect`, `into_split`, `local_addr`,
 //! `peer_addr`, `set_nodelay`, `peek`, `AsyncRead` and `AsyncWrite`. Absent: socket options beyond
@@ -28,7 +28,8 @@ pub use {
     turmoil::net::tcp::OwnedWriteHalf,
 };
 
-/// The operating system's sockets in both worlds, for what is never simulated: the health pages.
+/// The operating system's sockets, even in a simulation build. The health endpoints use them, because they are never
+/// simulated.
 pub mod real {
     use std::io;
     use std::net::{Ipv4Addr, Ipv6Addr};
@@ -38,17 +39,18 @@ pub mod real {
     pub use tokio::net::TcpListener;
     use tokio::net::{TcpSocket, ToSocketAddrs};
 
-    /// Connections that may wait to be accepted. A client that finds the queue full tries again after a second.
+    /// The maximum number of connections that wait to be accepted. A client that finds the queue full tries again after
+    /// a second.
     const BACKLOG: u16 = 1024;
 
-    /// Listens as [`super::bind`] says.
+    /// Listens on an address of the form that [`super::bind`] describes.
     pub async fn bind(addr: &str) -> io::Result<TcpListener> {
         let (host, port) = super::split(addr)?;
         if !host.parse::<Ipv6Addr>().is_ok_and(|ip| ip.is_unspecified()) {
             return bind_one((host, port)).await;
         }
         match bind_both(port) {
-            // No IPv6, or no `IPV6_V6ONLY`.
+            // The system has no IPv6, or does not support `IPV6_V6ONLY`.
             Err(error)
                 if matches!(
                     Errno::from_io_error(&error),
@@ -63,25 +65,26 @@ pub mod real {
 
     async fn bind_one(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
         let listener = TcpListener::bind(address).await?;
-        // tokio asks for 128, and a second call changes that.
+        // tokio listens with a backlog of 128. Calling `listen` again changes the backlog.
         rustix::net::listen(&listener, BACKLOG.into())?;
         Ok(listener)
     }
 
-    /// One socket for IPv4 and IPv6: the system may be set up to give it IPv6 alone.
+    /// Binds one socket for both IPv4 and IPv6. `IPV6_V6ONLY` is turned off explicitly, because the system's default
+    /// may be on.
     fn bind_both(port: u16) -> io::Result<TcpListener> {
         let socket = TcpSocket::new_v6()?;
         set_ipv6_v6only(&socket, false)?;
-        // A port whose last connections are still being closed is free, as with tokio's listeners.
+        // As with tokio's listeners, the port can be bound while its previous connections are still closing.
         socket.set_reuseaddr(true)?;
         socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
         socket.listen(BACKLOG.into())
     }
 }
 
-/// Listens on `host:port`; the host is a name or an address, IPv6 in brackets, port 0 is any.
-/// `[::]` is every address of the machine, those of IPv4 too, or these alone where it has no IPv6.
-/// A simulated host listens on its one address whatever name it gives.
+/// Listens on `host:port`. The host is a name or an address (IPv6 in brackets), and port 0 picks any free port. `[::]`
+/// means all IPv6 and IPv4 addresses of the machine, or only the IPv4 addresses if it has no IPv6. A simulated host
+/// listens on its single address, whichever name is given.
 pub async fn bind(addr: &str) -> io::Result<TcpListener> {
     #[cfg(feature = "sim")]
     {
@@ -94,8 +97,8 @@ pub async fn bind(addr: &str) -> io::Result<TcpListener> {
     }
 }
 
-/// Connects to `host:port`, resolving the name now, and turns off Nagle's delay: each side waits
-/// for the other's answer. Every address of the name is tried in turn.
+/// Resolves `host:port` and tries each of its addresses in turn. Turns off Nagle's algorithm, because each side waits
+/// for the other's response.
 pub async fn connect(addr: &str) -> io::Result<TcpStream> {
     let (host, port) = split(addr)?;
     #[cfg(feature = "sim")]
@@ -114,7 +117,7 @@ fn without_delay(stream: TcpStream) -> TcpStream {
     stream
 }
 
-/// The addresses of `host:port`. A look-up holds a blocking thread until it ends, also if the future is dropped.
+/// Resolves `host:port`. A lookup occupies a blocking thread until it finishes, even if the future is dropped.
 pub async fn resolve(addr: &str) -> io::Result<Vec<SocketAddr>> {
     let (host, port) = split(addr)?;
     #[cfg(feature = "sim")]
@@ -127,13 +130,13 @@ pub async fn resolve(addr: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(found.collect())
 }
 
-/// Sends up to `len` bytes at `offset` of a file from the page cache without copying them
-/// (`sendfile`), as soon as the socket takes any. Returns how many, at least one. `None` means that
-/// the caller has to read them: they are not resident or not there, `is_good` has said no, or this
-/// cannot be done here.
+/// Sends up to `len` bytes at `offset` of a file from the page cache without copying them (`sendfile`), as soon as the
+/// socket is writable. Returns the number of bytes sent, which is at least one. Returns `None` if the caller has to
+/// read the bytes itself: they are not resident or do not exist, `is_good` returned false, or `sendfile` is not
+/// supported.
 ///
-/// The socket refers to the pages until the peer has them, also after this process has ended: see
-/// [`File::cut_sent`]. `is_good` is asked after all waiting. Cancel-safe.
+/// The socket refers to the pages until the peer has received them, even after this process has exited: see
+/// [`File::cut_sent`]. `is_good` is called after all waiting, right before the send. Cancel-safe.
 #[cfg(all(target_os = "linux", not(feature = "sim")))]
 pub async fn send_file(
     socket: &OwnedWriteHalf,
@@ -163,7 +166,7 @@ pub async fn send_file(
     socket.async_io(tokio::io::Interest::WRITABLE, send).await
 }
 
-/// Always `None`: here the caller reads what it wants to send.
+/// Always returns `None`, because this build has no `sendfile`. The caller reads the bytes itself.
 #[cfg(not(all(target_os = "linux", not(feature = "sim"))))]
 pub fn send_file(
     _socket: &OwnedWriteHalf,
@@ -178,7 +181,7 @@ pub fn send_file(
 /// Sets whether the connection ends with a TCP reset, not an orderly close, if the process is killed.
 /// It has no effect on a simulated connection.
 pub fn set_reset_on_close(socket: &OwnedWriteHalf, is_on: bool) {
-    // Without the option the connection is closed in the orderly way.
+    // If the option cannot be set, the connection is closed in the orderly way.
     #[cfg(not(feature = "sim"))]
     let _ = rustix::net::sockopt::set_socket_linger(
         socket.as_ref(),
@@ -196,7 +199,7 @@ pub fn reset(socket: OwnedWriteHalf) {
     socket.forget();
 }
 
-/// Splits `host:port`. The brackets of an IPv6 address are required and taken off.
+/// Splits `host:port`. An IPv6 address must be in brackets, which are removed.
 fn split(addr: &str) -> io::Result<(&str, u16)> {
     let invalid = |what| io::Error::new(io::ErrorKind::InvalidInput, format!("{what}: {addr:?}"));
     let (host, port) = addr
@@ -218,7 +221,7 @@ mod sim {
     use std::io;
     use std::net::{IpAddr, Ipv4Addr};
 
-    /// turmoil's name service does not know this one.
+    /// Maps `localhost` to its address, because turmoil's name service does not know that name.
     pub(super) fn alias(host: &str) -> &str {
         if host == "localhost" {
             "127.0.0.1"

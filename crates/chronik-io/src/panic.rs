@@ -1,9 +1,8 @@
 //! What a panic does to a running node.
 //!
-//! A panic means that an invariant is broken, so by default it stops the process with
-//! [`ExitCode::Internal`] before anything unwinds: no other thread sees the broken state, and no
-//! task goes missing. The one exception is isolated work (a client's request) that holds no
-//! [`crate::sync`] lock: its state is its own, so only that work ends.
+//! A panic means that an invariant is broken, so by default it stops the process with [`ExitCode::Internal`] before
+//! anything unwinds. That way no other thread sees the broken state, and no task dies unnoticed. The one exception is
+//! isolated work (a client's request) that holds no [`crate::sync`] lock: it shares no state, so only that work ends.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -13,11 +12,11 @@ use crate::env::{Exit, ExitCode};
 thread_local! {
     /// Whether this thread runs isolated work right now.
     static IS_ISOLATED: Cell<bool> = const { Cell::new(false) };
-    /// The locks that this thread holds.
+    /// The number of locks that this thread holds.
     static LOCKS_HELD: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Applies the rule of this module to every thread of the process.
+/// Installs the panic hook that stops the process, for all threads.
 pub(crate) fn install(exit: Exit) {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
@@ -34,7 +33,7 @@ pub(crate) fn install(exit: Exit) {
     }));
 }
 
-/// Ends the rule, once the node has stopped: tasks may panic while their runtime is torn down.
+/// Removes the panic hook once the node has stopped, because tasks may panic while their runtime is torn down.
 pub fn uninstall() {
     drop(std::panic::take_hook());
 }
@@ -51,7 +50,7 @@ pub(crate) fn is_isolated() -> bool {
     IS_ISOLATED.get()
 }
 
-/// Runs `work` on this thread as isolated work, or not.
+/// Runs `work` on this thread, as isolated work if `is_isolated` is true.
 pub(crate) fn with_isolation<T>(is_isolated: bool, work: impl FnOnce() -> T) -> T {
     struct Restore(bool);
     impl Drop for Restore {
@@ -63,7 +62,7 @@ pub(crate) fn with_isolation<T>(is_isolated: bool, work: impl FnOnce() -> T) -> 
     work()
 }
 
-/// Counts as a lock of this thread until it is dropped, which must be on the same thread.
+/// Marks this thread as holding a lock until it is dropped, which must happen on the same thread.
 #[derive(Debug)]
 pub(crate) struct LockHeld(());
 

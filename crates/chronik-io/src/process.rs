@@ -1,11 +1,11 @@
-//! What this process uses of the machine, from `/proc`. A value is `None` where the system does not tell.
+//! The resource usage of this process, from `/proc`. A value is `None` if the system does not report it.
 
 use std::time::Duration;
 
 /// The unit of times in `/proc` (`USER_HZ`), which Linux keeps at 100 per second.
 const TICK_MS: u64 = 10;
 
-/// One reading.
+/// The resource usage of the process at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProcessUsage {
     /// User and system time of all threads.
@@ -16,7 +16,7 @@ pub struct ProcessUsage {
     pub resident_bytes: Option<u64>,
     /// Virtual memory.
     pub virtual_bytes: Option<u64>,
-    /// Threads.
+    /// The number of threads.
     pub threads: Option<u64>,
     /// Open file descriptors.
     pub open_files: Option<u64>,
@@ -33,7 +33,7 @@ impl ProcessUsage {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let descriptors = std::fs::read_dir("/proc/self/fd").ok();
         Self {
-            // The listing has a descriptor of its own.
+            // The descriptor that the listing itself uses is not counted.
             open_files: descriptors.map(|all| all.count().saturating_sub(1) as u64),
             ..Self::parse(
                 &read("/proc/self/stat"),

@@ -1,7 +1,7 @@
 //! Name lookups in a statically linked glibc.
 //!
-//! `/etc/nsswitch.conf` may name modules such as `myhostname`, which glibc loads as shared libraries.
-//! They bring the host's glibc into the process, which can crash it unless the versions match.
+//! `/etc/nsswitch.conf` may name modules such as `myhostname`, which glibc loads as shared libraries. Those modules
+//! load the host's glibc into the process, which can crash if the two glibc versions differ.
 
 /// Restricts lookups to the sources that are built into glibc: `/etc/hosts`, DNS and `/etc/passwd`.
 /// Call it before any thread is started.

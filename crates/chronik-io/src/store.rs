@@ -15,32 +15,35 @@ use percent_encoding::percent_decode_str;
 
 use crate::fs::IoFuture;
 
-/// Takes the names of a listing one by one.
+/// A callback that receives the names of a listing one by one.
 pub type Visitor = Box<dyn FnMut(&str) + Send>;
 
-/// Every listing has all objects whose [`ObjectStore::put`] has ended. No error contains a secret.
+/// An object store. A listing includes all objects whose [`ObjectStore::put`] has completed. Errors never contain
+/// secrets.
 pub trait ObjectStore: fmt::Debug + Send + Sync {
     /// Stores the concatenated parts durably. A reader sees all of them, or no object. After an error the
     /// object may still appear.
     fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()>;
-    /// As [`Self::put`], but fails with `AlreadyExists` if the key has an object, which may be this call's own. Of
-    /// concurrent calls at most one succeeds, unless the store ignores the condition.
+    /// As [`Self::put`], but fails with `AlreadyExists` if the key has an object, which may have been written by this
+    /// very call. Of concurrent calls at most one succeeds, unless the store ignores conditional writes.
     fn create(&self, _key: &str, _parts: Vec<Bytes>) -> IoFuture<()> {
         Box::pin(async { Err(std::io::ErrorKind::Unsupported.into()) })
     }
-    /// As [`Self::put`], with what [`Self::has_intact`] needs.
+    /// As [`Self::put`], but also sends the checksum that [`Self::has_intact`] needs.
     fn put_with_checksum(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
         self.put(key, parts)
     }
 
-    /// Whether the store's own checksum shows that an object is as it was sent. Otherwise only a read can show that.
+    /// Whether the store's own checksum proves that an object is intact. If not, the object can only be verified by
+    /// reading it.
     fn has_intact(&self, _key: &str) -> IoFuture<bool> {
         Box::pin(async { Ok(false) })
     }
 
-    /// The bytes of `range` that the object has. A missing object is `NotFound`.
+    /// Reads the part of `range` that lies within the object. Fails with `NotFound` if the object does not exist.
     fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes>;
-    /// The next part of each key that begins with `prefix` and a `/`, in any order.
+    /// Lists the names directly below `prefix`, in any order: for each key that begins with `prefix` and a `/`, the
+    /// path component that follows.
     fn list(&self, prefix: &str) -> IoFuture<Vec<String>>;
     /// As [`Self::list`] for a prefix that has only objects, without holding all names in memory.
     fn scan(&self, prefix: &str, mut visit: Visitor) -> IoFuture<()> {
@@ -50,30 +53,30 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
             Ok(())
         })
     }
-    /// A missing object is no error.
+    /// Deletes an object. Succeeds if the object does not exist.
     fn delete(&self, key: &str) -> IoFuture<()>;
-    /// Removes what interrupted writes have left directly below `prefix`, which no listing shows. With
-    /// `is_final`, the prefix itself goes once it is empty. A bucket has nothing of the kind.
+    /// Removes the partial files that interrupted writes have left directly below `prefix`; listings do not show them.
+    /// With `is_final`, also removes the prefix itself if it is empty. Buckets have no such leftovers.
     fn clean(&self, _prefix: &str, _is_final: bool) -> IoFuture<()> {
         Box::pin(async { Ok(()) })
     }
-    /// What other programs call the store, if they do not know its [`StoreUrl`].
+    /// The URL under which other programs access the store, if they do not understand its [`StoreUrl`].
     fn url_for_readers(&self) -> Option<String> {
         None
     }
 }
 
-/// A store that has made no request yet.
+/// A configured store. Constructing it sends no request.
 #[derive(Clone, Debug)]
 pub struct Store {
-    /// Where it is.
+    /// The location of the store.
     pub url: StoreUrl,
-    /// Its objects.
+    /// The client for the store's objects.
     pub objects: Arc<dyn ObjectStore>,
 }
 
 impl Store {
-    /// The store in a directory, which its first object creates. Only the process's user can read it.
+    /// A store in a directory, which is created when the first object is written. Only the process's user can read it.
     #[must_use]
     pub fn directory(path: PathBuf) -> Self {
         Self {
@@ -117,15 +120,15 @@ impl Cloud {
 /// A bucket or container, or a part of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bucket {
-    /// Its API.
+    /// The API through which the bucket is accessed.
     pub cloud: Cloud,
-    /// Its name.
+    /// The name of the bucket or container.
     pub name: String,
-    /// What all keys begin with, without a `/` at either end; possibly empty.
+    /// The common prefix of all keys, without a `/` at either end. It may be empty.
     pub prefix: String,
 }
 
-/// Where a store is. It never holds a secret.
+/// The location of a store. It never contains a secret.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StoreUrl {
     /// `file://`, with an absolute path.
@@ -135,7 +138,7 @@ pub enum StoreUrl {
 }
 
 impl StoreUrl {
-    /// Whether the store lies in this directory, judged by the paths alone.
+    /// Whether the store is inside this directory. Only the paths are compared.
     #[must_use]
     pub fn is_within(&self, directory: &Path) -> bool {
         let Self::Directory(path) = self else {
@@ -144,7 +147,7 @@ impl StoreUrl {
         std::path::absolute(directory).is_ok_and(|it| path.starts_with(it))
     }
 
-    /// Whether one of the two lies in the other, judged by the URLs alone.
+    /// Whether one of the two stores is inside the other. Only the URLs are compared.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         let nest = |a: &Path, b: &Path| a.starts_with(b) || b.starts_with(a);

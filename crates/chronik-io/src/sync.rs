@@ -1,8 +1,8 @@
 //! Locks for shared state. A panic while one is held stops the node: see [`crate::panic`].
 //!
-//! Where no such rule is installed (tests, simulation, the command line), the lock is poisoned and
-//! the next thread that takes it panics too. No caller ever continues with half-changed state.
-//! Absent: locks that are held across an `await`; those are tokio's.
+//! Without that panic hook (in tests, simulation and the command line), the lock is poisoned and the next thread that
+//! takes it panics too. No caller ever continues with half-changed state. Absent: locks that are held across an
+//! `await`; use tokio's locks for that.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{self, Condvar, LockResult};
@@ -44,7 +44,7 @@ impl<T> Mutex<T> {
         Guard::new(self.0.lock())
     }
 
-    /// The value, once no other thread can take the lock.
+    /// Consumes the mutex and returns its value.
     pub fn into_inner(self) -> T {
         unpoisoned(self.0.into_inner())
     }
@@ -88,7 +88,7 @@ impl<T> MutexGuard<'_, T> {
 
 fn unpoisoned<G>(taken: LockResult<G>) -> G {
     taken.unwrap_or_else(|poisoned| {
-        // Destructors take locks while the first panic unwinds; a second one would abort.
+        // Destructors take locks while the first panic unwinds, and a second panic would abort the process.
         assert!(
             std::thread::panicking(),
             "a thread panicked under this lock"

@@ -1,7 +1,7 @@
-//! Spawning. One helper for each kind of task, so that a panic is never silent: see [`crate::panic`].
+//! Spawns tasks. There is one helper for each kind of task, so that a panic is never silent: see [`crate::panic`].
 //!
-//! The task that is spawned is the one the handle aborts: nothing runs on behind it.
-//! Absent: no cancellation tokens, no tracking of who is still running.
+//! Aborting a handle aborts the spawned future itself; no inner task keeps running. Absent: cancellation tokens, and
+//! tracking of running tasks.
 
 mod low_priority;
 mod parallel;
@@ -23,8 +23,8 @@ pub use time_share::TimeShare;
 use crate::env::{Exit, ExitCode};
 use crate::panic;
 
-/// A future that is compiled once, where it is made. That of an `async fn` is compiled again, with
-/// everything that it awaits, in each crate that polls it.
+/// A boxed future, which is compiled once, in the crate that creates it. The future of an `async fn` is compiled again,
+/// with everything that it awaits, in each crate that polls it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A [`BoxFuture`] that stays on its thread.
@@ -33,8 +33,8 @@ pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 type Task = BoxFuture<'static, ()>;
 type Panic = Box<dyn Any + Send>;
 
-/// Spawns a task that owns state others wait for: its panic ends the process, because a client
-/// must never wait for an owner that is gone.
+/// Spawns a task that owns state on which other tasks wait. Its panic ends the process, because a client must never
+/// wait for a task that has died.
 pub fn spawn_owner(
     exit: &Exit,
     name: &'static str,
@@ -43,7 +43,7 @@ pub fn spawn_owner(
     spawn_boxed(owned(exit, name, Box::pin(task)))
 }
 
-/// Tasks as [`spawn_owner`] makes them, which are stopped together.
+/// A set of tasks that behave like those of [`spawn_owner`] and are stopped together.
 #[derive(Debug)]
 pub struct Owners {
     exit: Exit,
@@ -51,7 +51,7 @@ pub struct Owners {
 }
 
 impl Owners {
-    /// No tasks yet. Dropping it aborts them.
+    /// Creates an empty set. Dropping the set aborts its tasks.
     #[must_use]
     pub fn new(exit: &Exit) -> Self {
         let (exit, tasks) = (exit.clone(), JoinSet::new());
@@ -83,7 +83,8 @@ fn owned(exit: &Exit, name: &'static str, task: Task) -> Task {
     })
 }
 
-/// Not generic: tokio compiles several kilobytes of code for each type of future that it spawns.
+/// This function is not generic, because tokio compiles several kilobytes of code for each type of future that it
+/// spawns.
 fn spawn_boxed(task: Task) -> JoinHandle<()> {
     tokio::spawn(task)
 }
@@ -93,7 +94,8 @@ pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) 
     tokio::spawn(Box::pin(task) as BoxFuture<'static, T>)
 }
 
-/// Spawns a task whose panic ends only that task, unless it holds a lock; `on_panic` counts it.
+/// Spawns a task whose panic ends only that task, unless it holds a lock. `on_panic` is called so that the panic can be
+/// counted.
 pub fn spawn_isolated(
     task: impl Future<Output = ()> + Send + 'static,
     on_panic: impl FnOnce() + Send + 'static,
@@ -110,15 +112,15 @@ fn spawn_isolated_boxed(mut task: Task, on_panic: Box<dyn FnOnce() + Send>) -> J
     }))
 }
 
-/// Runs `work` so that its panic ends only that work, unless it holds a lock. `None` after a panic.
+/// Runs `work` so that its panic ends only that work, unless it holds a lock. Returns `None` after a panic.
 pub fn isolated<T>(work: impl Future<Output = T>) -> impl Future<Output = Option<T>> {
-    // Boxed, or each future that wraps it would reserve space for a copy of it.
+    // The future is boxed, because otherwise each future that wraps it would reserve space for a copy of it.
     let mut work = Box::pin(work);
     let work = poll_fn(move |cx| panic::with_isolation(true, || work.as_mut().poll(cx)));
     async { catch_panic(work).await.ok() }
 }
 
-/// Runs `work` where it may block: a thread of the pool, or in simulation right here.
+/// Runs blocking `work` on a thread of tokio's blocking pool, or inline in simulation.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     #[cfg(not(feature = "sim"))]
     {
@@ -140,15 +142,15 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 #[cfg(not(feature = "sim"))]
 type AnyValue = Box<dyn Any + Send>;
 
-/// Not generic, like [`spawn_boxed`].
+/// This function is not generic, for the same reason as [`spawn_boxed`].
 #[cfg(not(feature = "sim"))]
 fn spawn_blocking_boxed(work: Box<dyn FnOnce() -> AnyValue + Send>) -> JoinHandle<AnyValue> {
     let is_isolated = panic::is_isolated();
     tokio::task::spawn_blocking(move || panic::with_isolation(is_isolated, work))
 }
 
-/// Runs `work` in a task of its own, so that it goes on while the caller is not polled. Its panic
-/// becomes the caller's.
+/// Runs `work` in its own task, so that it makes progress while the caller is not polled. A panic is propagated to the
+/// caller.
 pub async fn detached<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
     let is_isolated = panic::is_isolated();
     let mut work = Box::pin(work);
@@ -165,9 +167,9 @@ pub async fn detached<T: Send + 'static>(work: impl Future<Output = T> + Send + 
     }
 }
 
-/// Runs `work`, and the tasks and sockets that it creates, on a thread with a runtime of its own, so
-/// that busy or blocked workers do not delay it. Dropping the future stops it, and its panic becomes
-/// the caller's. In simulation, or if no runtime can be created, it runs in the caller's task.
+/// Runs `work`, and the tasks and sockets that it creates, on a thread with its own runtime, so that busy or blocked
+/// workers do not delay it. Dropping the future stops the work, and a panic is propagated to the caller. In simulation,
+/// or if no runtime can be created, the work runs in the caller's task.
 pub async fn on_own_thread(work: BoxFuture<'static, ()>) {
     if cfg!(feature = "sim") {
         return work.await;
@@ -215,8 +217,8 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 async fn catch_panic<T>(task: impl Future<Output = T>) -> Result<T, Panic> {
     let mut task = pin!(task);
-    // Unwind safe: after a panic the task is dropped without being polled again, and state it
-    // shared is given up by the process (owners) or was its own (isolated tasks).
+    // This is unwind safe: after a panic the task is dropped without being polled again. If it owned shared state, the
+    // process exits; an isolated task shares no state.
     poll_fn(
         move |cx| match catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(cx))) {
             Ok(poll) => poll.map(Ok),
@@ -234,7 +236,7 @@ mod tests {
 
     type Noted = Arc<Mutex<Vec<(ExitCode, String)>>>;
 
-    /// An exit that only notes how it was asked.
+    /// An `Exit` that records its calls instead of ending the process.
     fn noted_exit() -> (Exit, Noted) {
         let noted = Arc::new(Mutex::new(Vec::new()));
         let into = Arc::clone(&noted);
@@ -244,7 +246,7 @@ mod tests {
         (exit, noted)
     }
 
-    /// Tells when it is dropped.
+    /// Sends a signal when it is dropped.
     struct Dropped(Option<tokio::sync::oneshot::Sender<()>>);
 
     impl Drop for Dropped {

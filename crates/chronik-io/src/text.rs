@@ -1,8 +1,8 @@
-//! The one reader of text that a user supplies: UTF-8, UTF-16 or UTF-32, with or without a byte order mark.
+//! Decodes all text that a user supplies: UTF-8, UTF-16 or UTF-32, with or without a byte order mark.
 //!
-//! [`decode`], [`decode_secret`] and [`decode_config`] take a whole file, and [`Lines`] takes a stream.
-//! No error quotes the input, which may be a secret.
-//! Absent: binary input (payloads, key stores, cluster secrets), whose bytes count as they are.
+//! [`decode`], [`decode_secret`] and [`decode_config`] take a whole file, and [`Lines`] takes a stream. Errors never
+//! quote the input, which may be a secret. Absent: binary input (payloads, key stores, cluster secrets), whose bytes
+//! are used unchanged.
 
 mod encoding;
 mod lines;
@@ -15,16 +15,16 @@ pub use self::lines::Lines;
 /// The byte order mark in UTF-8, with which Windows editors begin a file.
 pub const BOM: &[u8] = b"\xef\xbb\xbf";
 
-/// Input that is not text in the encoding that it begins with.
+/// The error for input that is invalid in its detected encoding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NotText {
-    /// The first line that is not, from 1.
+    /// The number of the first invalid line, starting at 1.
     line: u64,
     encoding: &'static str,
 }
 
 impl NotText {
-    /// The fault follows the text `before`.
+    /// The error for invalid bytes that follow the valid text `before`.
     fn after(before: &[u8], encoding: &'static str) -> Self {
         let line = before.split(|byte| *byte == b'\n').count() as u64;
         Self { line, encoding }
@@ -66,7 +66,8 @@ pub fn decode_secret(bytes: &[u8]) -> Result<String, NotText> {
     Ok(secret.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Whether a secret has white space that its author probably cannot see. It still counts as part of it.
+/// Whether a secret has white space that its author probably cannot see. That white space still counts as part of the
+/// secret.
 pub fn has_stray_white_space(secret: &str) -> bool {
     secret.trim() != secret || secret.contains(['\r', '\n'])
 }
@@ -100,7 +101,8 @@ fn is_binary(c: char) -> bool {
     c.is_control() && !matches!(c, '\t' | '\n' | '\r' | '\x0c' | '\x1b')
 }
 
-/// Most byte pairs are valid UTF-16, so without a byte order mark only ASCII is evidence of it.
+/// Whether most characters are ASCII. Most byte pairs are valid UTF-16, so without a byte order mark only ASCII text is
+/// evidence of that encoding.
 fn is_mostly_ascii(text: &str) -> bool {
     let ascii = text.chars().filter(char::is_ascii).count();
     ascii * 2 > text.chars().count()

@@ -1,7 +1,8 @@
-//! Threads that their caller does not wait for.
+//! Background threads that their caller does not wait for.
 //!
-//! Dropping a thread's handle calls `pthread_detach`. In glibc that can read the stack of a thread that has just ended
-//! and unmapped it. So no thread is detached: its handle is kept here, and joined after it has finished.
+//! Dropping a thread's handle calls `pthread_detach`. In glibc, that call can read the stack of a thread that has just
+//! exited and unmapped its stack. So no thread is detached: the handles are kept here, and each thread is joined after
+//! it has finished.
 
 use std::io;
 use std::mem::ManuallyDrop;
@@ -13,7 +14,8 @@ use crate::sync::Mutex;
 
 static UNJOINED: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
 
-/// Runs `work` on a new thread. The first call after its end frees its stack.
+/// Runs `work` on a new thread. Also joins the threads that have finished since the last call, which frees their
+/// stacks.
 pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let finished: Vec<_> = UNJOINED
         .lock()
@@ -28,9 +30,10 @@ pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()>
     Ok(())
 }
 
-/// Stops a runtime without waiting for its threads. Tokio's own method for that detaches them just as they end.
+/// Stops a runtime without waiting for its threads. Tokio's own method for this is avoided, because it detaches the
+/// threads just as they exit.
 pub fn stop_runtime(runtime: Runtime) {
-    // Without a thread the runtime is leaked, because dropping it here could block or panic.
+    // If no thread can be spawned, the runtime is leaked, because dropping it here could block or panic.
     let runtime = ManuallyDrop::new(runtime);
     drop(spawn("runtime-stop", move || {
         drop(ManuallyDrop::into_inner(runtime))

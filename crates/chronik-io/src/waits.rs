@@ -1,8 +1,7 @@
 //! What requests on this node are waiting for, and since when.
 //!
-//! Code that blocks a request on something that background work or another request supplies holds a
-//! [`Wait`] while it is blocked. The server reports the waits that last too long.
-//! Absent: waits that a client asks for, such as a fetch's maximum wait.
+//! Code that makes a request wait for background work or for another request holds a [`Wait`] meanwhile. The server
+//! reports the waits that last too long. Absent: waits that a client asks for, such as a fetch's maximum wait.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -83,7 +82,7 @@ pub struct Waits(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     next_id: u64,
-    /// Ids ascend with time, so the first entry of a cause is its oldest.
+    /// When each wait began. Ids increase over time, so the first entry of a cause is its oldest wait.
     since: BTreeMap<(WaitCause, u64), Instant>,
 }
 

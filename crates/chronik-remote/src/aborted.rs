@@ -1,10 +1,11 @@
-//! The aborted transactions of a chunk, and the list that a Fetch response gets. No I/O.
+//! The aborted transactions of a chunk, and the list of them that a Fetch response carries. No I/O.
 //!
-//! A footer's entry says that a producer's transactional batches in a range of offsets are aborted. Two leaders may
-//! give one transaction different first offsets, and after a loss of records its marker may be missing. Clients
-//! take neither well, so a response lists what its own batches need.
+//! An entry in a chunk's footer says that a producer's transactional batches in a range of offsets are aborted. Two
+//! leaders may record different first offsets for one transaction, and after a loss of records its marker may be
+//! missing. Clients handle neither case well, so the list of each response is computed from the batches in that
+//! response.
 //!
-//! Keeps I20: a response's list hides exactly the aborted batches, in Java's consumer and in librdkafka.
+//! Maintains I20: a response's list hides exactly the aborted batches, both in Java's consumer and in librdkafka.
 
 use std::collections::BTreeMap;
 
@@ -16,20 +17,21 @@ use chronik_variants::BrokenVariant;
 /// An aborted transaction that overlaps a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Aborted {
-    /// Its first record, as far as the leader had it.
+    /// The first offset of the transaction that the leader still had.
     pub first_offset: Offset,
-    /// Its marker, which may lie beyond the chunk. In a merged chunk it may be any offset after its last record.
+    /// The offset of the abort marker, which may lie beyond the chunk. In a merged chunk it may be any offset after the
+    /// transaction's last record.
     pub last_offset: Offset,
-    /// Its producer.
+    /// The producer of the transaction.
     pub producer_id: ProducerId,
 }
 
-/// Aborted transactions by producer and offset. Those of one producer neither overlap nor touch.
+/// Aborted transactions, sorted by producer and offset. The ranges of one producer neither overlap nor touch.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AbortedSet(Vec<Aborted>);
 
 impl AbortedSet {
-    /// Joins the entries that stand for one transaction.
+    /// Builds the set, and merges entries that describe the same transaction.
     #[must_use]
     pub fn new(mut entries: Vec<Aborted>) -> Self {
         entries.sort_by_key(|entry| (entry.producer_id, entry.first_offset));
@@ -44,7 +46,7 @@ impl AbortedSet {
         Self(entries)
     }
 
-    /// By producer and offset.
+    /// The entries, sorted by producer and offset.
     #[must_use]
     pub fn entries(&self) -> &[Aborted] {
         &self.0
@@ -60,10 +62,10 @@ impl AbortedSet {
         (entry.producer_id == producer_id && offset < entry.last_offset).then_some(*entry)
     }
 
-    /// What a response with these batches lists, in the order of their offsets.
+    /// Returns the aborted transactions that a response with these batches must list, in offset order.
     ///
-    /// Only a marker ends an aborted transaction for a client. If one is missing, `batches` is cut before the
-    /// producer's first batch beyond the transaction.
+    /// For a client, only a marker ends an aborted transaction. So if the marker is missing, `batches` is truncated
+    /// before the producer's first batch after the transaction.
     pub fn list_for(&self, batches: &mut Bytes) -> Vec<Aborted> {
         let mut listed = Vec::new();
         let mut hidden = BTreeMap::new();

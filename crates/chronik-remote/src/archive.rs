@@ -29,18 +29,18 @@ use crate::object::{Folder, Object, PartitionKey, Version, seal, unseal};
 
 pub(crate) const CHUNKS: &str = "chunks";
 pub(crate) const PAGES: &str = "pages";
-/// The small objects of one partition that are read or deleted side by side.
+/// How many small objects of one partition are read or deleted concurrently.
 pub(crate) const REQUESTS_AT_ONCE: usize = 32;
 const MERGE_READS_AT_ONCE: usize = 8;
-/// More names are sorted on a thread of the pool.
+/// A listing with more names than this is sorted on a blocking thread.
 const SORTED_HERE_MAX: usize = 16 << 10;
 
-/// Where the [`CHUNKS`] or [`PAGES`] of a partition are, within the cluster's part.
+/// The key prefix of a partition's [`CHUNKS`] or [`PAGES`], relative to the cluster's prefix.
 pub(crate) fn prefix_of((topic, partition): PartitionKey, kind: &str) -> String {
     format!("topics/{topic}/{partition}/{kind}")
 }
 
-/// Why a request or an object is of no use.
+/// Why a request failed or an object is unusable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Cause {
     /// There is no such object.
@@ -49,7 +49,7 @@ pub enum Cause {
     Corrupt(DecodeError),
     /// A later release has written the object.
     Newer(DecodeError),
-    /// The store's own words.
+    /// The request failed, with this error message from the store.
     Store(String),
 }
 
@@ -84,12 +84,12 @@ impl fmt::Display for ArchiveError {
 
 impl std::error::Error for ArchiveError {}
 
-/// The requests of an [`Archive`] so far.
+/// Counts the requests that an [`Archive`] has made.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Attempts to write an object.
     pub puts: AtomicU64,
-    /// Those that have succeeded.
+    /// Writes that have succeeded.
     pub stored: AtomicU64,
     /// Objects or ranges read.
     pub gets: AtomicU64,
@@ -97,24 +97,24 @@ pub struct Counters {
     pub lists: AtomicU64,
     /// Objects deleted.
     pub deletes: AtomicU64,
-    /// Of all objects that were stored.
+    /// The total size of the stored objects.
     pub put_bytes: AtomicU64,
-    /// Of all responses to reads.
+    /// The total size of the responses to reads.
     pub get_bytes: AtomicU64,
 }
 
-/// The ids of a store. It has several if nodes have created one at the same time.
+/// The ids of a store. There are several if nodes have created an id concurrently.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StoreIds(BTreeSet<Uuid>);
 
 impl StoreIds {
-    /// The one that stands for the store.
+    /// The smallest id, which identifies the store.
     #[must_use]
     pub fn least(&self) -> Option<Uuid> {
         self.0.first().copied()
     }
 
-    /// Fails unless this is the store that a tiered topic's `id` names.
+    /// Fails unless `id`, the store id that a tiered topic has recorded, is an id of this store.
     pub fn check(&self, id: Uuid) -> Result<(), String> {
         self.0.contains(&id).then_some(()).ok_or_else(|| {
             format!("its evicted records are in the store with the id {id}, which is not at chronik.remote.url")
@@ -139,7 +139,7 @@ pub async fn clusters(store: &Store) -> Result<Vec<ClusterId>, ArchiveError> {
     Ok(found)
 }
 
-/// One cluster's part of a store.
+/// Access to the objects of one cluster in a store.
 #[derive(Clone, Debug)]
 pub struct Archive {
     store: Arc<dyn ObjectStore>,
@@ -148,12 +148,13 @@ pub struct Archive {
     counters: Arc<Counters>,
     /// See [`Self::noting_damaged_copies`].
     damaged_copies: Option<Arc<Mutex<Vec<ArchiveError>>>>,
-    /// One is held for each chunk that is read whole, without its manifest.
+    /// Limits how many chunks are read whole at a time, without their manifest. Each such read holds one of these
+    /// locks.
     pub(crate) whole_reads: Arc<[futures_util::lock::Mutex<()>; 4]>,
 }
 
 impl Archive {
-    /// Makes no request yet.
+    /// Creates the handle without making a request.
     #[must_use]
     pub fn new(store: &Store, cluster: ClusterId, counters: Arc<Counters>) -> Self {
         Self {
@@ -258,7 +259,8 @@ impl Archive {
         unseal(key, &bytes).map_err(|error| self.undecodable(key, error))
     }
 
-    /// The names below a prefix of the cluster. Those of other programs do not parse, and are left out.
+    /// Lists and parses the names below a prefix of the cluster. Names that do not parse belong to other programs and
+    /// are skipped.
     pub(crate) async fn list<T: FromStr + Ord>(
         &self,
         prefix: &str,
@@ -270,7 +272,8 @@ impl Archive {
         Ok((names.iter().filter_map(|name| name.parse().ok())).collect_btree())
     }
 
-    /// The [`CHUNKS`] or [`PAGES`] of a partition, sorted. Each takes 16 bytes, also while they are listed.
+    /// Lists the names of a partition's [`CHUNKS`] or [`PAGES`], sorted. Each name takes only 16 bytes of memory, even
+    /// during the listing.
     pub(crate) async fn names(
         &self,
         partition_key: PartitionKey,
@@ -321,19 +324,20 @@ impl Archive {
         Ok(numbers.into_iter().map(PartitionId::new).collect())
     }
 
-    /// The earliest time that can be restored, as far as a sweep has limited it.
+    /// The earliest time that can be restored, according to the horizon marks that sweeps have stored.
     pub async fn horizon(&self) -> Result<Timestamp, ArchiveError> {
         let marks = self.versions(Folder::Horizon).await?;
         Ok(marks.iter().map(|mark| mark.time).max().unwrap_or_default())
     }
 
-    /// Stores the mark of a horizon, before anything is deleted by it. `suffix` is random.
+    /// Stores a horizon mark. This must happen before any object is deleted because of that horizon. `suffix` is
+    /// random.
     pub async fn mark(&self, horizon: Timestamp, suffix: u64) -> Result<(), ArchiveError> {
         let version = Version::after(None, 0, horizon, suffix);
         self.put(Folder::Horizon, version, &Mark).await
     }
 
-    /// `key` lies within the cluster's part.
+    /// Deletes an object. `key` is relative to the cluster's prefix.
     pub(crate) async fn delete(&self, key: &str) -> Result<(), ArchiveError> {
         let key = format!("{}/{key}", self.cluster);
         self.counters.deletes.fetch_add(1, Relaxed);
@@ -364,7 +368,7 @@ impl Archive {
         self.put_parts(&key, vec![seal(&key, object)]).await
     }
 
-    /// Reads and checks a version, or else its second copy.
+    /// Reads and verifies a version, and falls back to its second copy if it is damaged.
     pub async fn get<T: Object>(
         &self,
         folder: Folder,
@@ -412,7 +416,7 @@ impl Archive {
         self.list("id").await.map(StoreIds)
     }
 
-    /// Fails if the store's id is encrypted with another key than this client has.
+    /// Reads a store id. Fails if it is encrypted with a different key than this client's.
     pub async fn read_id(&self, id: Uuid) -> Result<(), ArchiveError> {
         let key = format!("{}/id/{id}", self.cluster);
         match self.get_range(&key, 0..u64::MAX).await {
@@ -432,7 +436,7 @@ impl Archive {
             .collect_btree())
     }
 
-    /// The greatest manifest of a partition.
+    /// Reads the partition's manifest with the highest version.
     pub async fn newest_manifest(
         &self,
         partition_key: PartitionKey,
@@ -444,7 +448,7 @@ impl Archive {
         }
     }
 
-    /// As [`Self::newest_manifest`], but passes over damaged ones.
+    /// As [`Self::newest_manifest`], but skips damaged manifests.
     pub async fn newest_intact_manifest(
         &self,
         partition_key: PartitionKey,
@@ -459,7 +463,7 @@ impl Archive {
         Ok(None)
     }
 
-    /// As [`Self::store_ids`], but a store without one gets `random`.
+    /// As [`Self::store_ids`], but first gives the store the id `random` if it has none.
     pub async fn ensure_id(&self, random: Uuid) -> Result<StoreIds, ArchiveError> {
         let ids = self.store_ids().await?;
         if !ids.0.is_empty() {
@@ -518,7 +522,8 @@ impl Archive {
         }
     }
 
-    /// One chunk with those batches of consecutive chunks that end after `from`. An error comes with its chunk.
+    /// Merges consecutive chunks into one, keeping only the batches that end after `from`. An error is returned with
+    /// the chunk that caused it.
     pub async fn merge(
         &self,
         partition_key: PartitionKey,
@@ -534,7 +539,8 @@ impl Archive {
         for chunk in run {
             let read = reads.next().await.expect("each chunk is read");
             let (parts, mut aborted) = read.map_err(|error| (*chunk, error))?;
-            // After a loss of records, other records may follow than those that its footer knew.
+            // After a loss of records, the records after this chunk may differ from those that its footer refers to. So
+            // the footer's aborted transactions must not extend into the next chunk.
             aborted.retain(|entry| entry.first_offset < chunk.end);
             if Some(chunk) != run.last() {
                 (aborted.iter_mut())
@@ -566,7 +572,8 @@ impl Archive {
         Ok((parts, reader.aborted().entries().to_vec()))
     }
 
-    /// The chunks of a manifest that end after `from` and its log start, with those of its pages.
+    /// Returns the chunks of a manifest, including those in its pages, that end after both `from` and the log start
+    /// offset.
     pub async fn chunks(
         &self,
         partition_key: PartitionKey,
@@ -588,7 +595,7 @@ impl Archive {
         Ok(chunks)
     }
 
-    /// The chunk of a manifest that has an offset, if any.
+    /// Returns the chunk of a manifest that contains an offset, if any.
     pub async fn chunk_at(
         &self,
         partition_key: PartitionKey,

@@ -8,7 +8,7 @@ const FIRST_PAUSE_MAX: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_INTERVALS_MAX: u32 = 8;
 
-/// The failures in a row of one piece of work. Each doubles the pause.
+/// Tracks the consecutive failures of one piece of work. Each failure doubles the pause before the next attempt.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Backoff {
     first: Duration,
@@ -19,7 +19,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// With pauses from `first` up to `longest`.
+    /// Creates a backoff whose pauses grow from `first` to `longest`.
     #[must_use]
     pub fn new(first: Duration, longest: Duration) -> Self {
         Self {
@@ -31,7 +31,7 @@ impl Backoff {
         }
     }
 
-    /// For a node with this upload interval.
+    /// Creates the backoff for a node with this upload interval.
     #[must_use]
     pub fn for_interval(interval: Duration) -> Self {
         let longest = interval.saturating_mul(PAUSE_INTERVALS_MAX).min(PAUSE_MAX);
@@ -44,7 +44,7 @@ impl Backoff {
         self.error.as_deref()
     }
 
-    /// Since the last success.
+    /// The number of failures since the last success.
     #[must_use]
     pub const fn failures(&self) -> u32 {
         self.failures
@@ -56,7 +56,7 @@ impl Backoff {
         now < self.retry_at
     }
 
-    /// Begins the next pause.
+    /// Records a failure and starts the next pause.
     pub fn on_failure(&mut self, now: Instant, error: impl ToString) {
         let pause = self.first.saturating_mul(1 << self.failures.min(20));
         self.retry_at = now + pause.min(self.longest);
@@ -64,7 +64,8 @@ impl Backoff {
         self.error = Some(error.to_string());
     }
 
-    /// A part of the work has succeeded. The error ends, but another failure still has a longer pause.
+    /// Records that a part of the work has succeeded. This clears the error but keeps the failure count, so another
+    /// failure still causes a longer pause.
     pub fn on_progress(&mut self) {
         self.error = None;
     }
@@ -87,18 +88,18 @@ impl Backoff {
     }
 }
 
-/// Keeps the partitions of a node from all repeating their uploads to a store that refuses every write.
+/// Prevents all partitions of a node from retrying their uploads while the store rejects every write.
 ///
 /// Until a write succeeds, one partition at a time tries again, with growing pauses.
 #[derive(Debug)]
 pub struct WriteGate {
     probes: Backoff,
-    /// The number of objects that the node had stored at the last refusal.
+    /// The node's count of successful writes at the time of the last rejected write.
     refused_at: Option<u64>,
 }
 
 impl WriteGate {
-    /// For a node with this upload interval.
+    /// Creates the gate for a node with this upload interval.
     #[must_use]
     pub fn new(interval: Duration) -> Self {
         Self {
@@ -113,7 +114,7 @@ impl WriteGate {
         self.refused_at == Some(stored)
     }
 
-    /// The upload of a chunk has failed.
+    /// Records that the upload of a chunk has failed.
     pub fn on_refused(&mut self, now: Instant, stored: u64) {
         if self.refused_at.replace(stored) != Some(stored) {
             self.probes.on_success();
@@ -121,7 +122,8 @@ impl WriteGate {
         }
     }
 
-    /// Whether a partition whose upload has failed may try again. While the gate is closed, that uses up a turn.
+    /// Whether a partition whose upload has failed may retry. While the gate is closed, only one retry is admitted per
+    /// pause.
     pub fn admit_retry(&mut self, now: Instant, stored: u64) -> bool {
         if !self.is_closed(stored) {
             return true;

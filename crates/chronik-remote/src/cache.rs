@@ -1,11 +1,12 @@
-//! The evicted records that a node holds in memory, or is loading. No I/O.
+//! The cache of evicted records that a node has loaded from the store, or is loading. A *part* is a range of one
+//! partition's records that is loaded as a unit. No I/O.
 //!
 //! ```text
 //! planned ─ admit ─► loading ─► ready ─► dropped once it is read, or unused
 //!    └──────────────────┴─────► failed ─► removed by its load
 //! ```
-//! Keeps I14: the parts have at most the pool's size, and as much again for requests that hang; or there is only one.
-//! A part that a reader waits for displaces those that were read ahead, and stays until its reader returns.
+//! Maintains I14: the parts use at most the pool's size, plus as much again for hung requests, unless there is only one
+//! part. A part that a reader waits for displaces parts that were read ahead, and stays until its reader fetches again.
 
 #[cfg(test)]
 mod tests;
@@ -17,45 +18,49 @@ use chronik_types::{CollectBTree, Instant, LeaderEpoch, Offset};
 
 use crate::object::PartitionKey;
 
-/// The parts that are loaded ahead of a sequential reader.
+/// The number of parts that are loaded ahead of a sequential reader.
 pub const PARTS_AHEAD: u64 = 4;
-/// After this long without a response, a read no longer counts against the limits of the others.
+/// After this long without a response, a read is considered stalled, and no longer counts against the limits for other
+/// reads.
 pub const READ_STALLS_AFTER: Duration = Duration::from_secs(1);
 const PART_BYTES: std::ops::RangeInclusive<u64> = 256 << 10..=4 << 20;
-/// What a part counts at least, which bounds their number.
+/// The minimum number of bytes that a part is charged, which bounds the number of parts.
 const CHARGE_MIN: u64 = 64 << 10;
-/// The parts that are planned or loading: of the node, and of one partition.
+/// The maximum number of parts that are planned or loading on the node. The next constant is the limit per partition.
 const LOADS_MAX: usize = 2_048;
 const STREAM_LOADS_MAX: usize = 16;
-/// A fetch waits this long for a part that it has asked for, although it has other records. That is the default of
-/// Kafka's `remote.fetch.max.wait.ms`.
+/// A fetch waits this long for a part that it has requested, even if it already has other records to return. This is
+/// the default of Kafka's `remote.fetch.max.wait.ms`.
 const FETCH_WAIT_MAX: Duration = Duration::from_millis(500);
-/// After this long a part gives way to another reader.
+/// A part that has been unused for this long may be displaced in favour of another reader.
 const IDLE: Duration = Duration::from_secs(2);
-/// After this long a finished part is dropped, and a load for which no reader has returned.
+/// After this long without use, a fully read part is dropped, and a load whose reader has not fetched again is
+/// abandoned.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// An unfinished part is kept longer than a consumer may take between two polls.
+/// How long a part that is not fully read is kept. This is longer than a consumer may take between two polls.
 const UNFINISHED_IDLE_MAX: Duration = Duration::from_secs(600);
-/// Some clients repeat a failed fetch at once.
+/// The minimum time between two errors for the same part, because some clients retry a failed fetch immediately.
 const ERROR_PAUSE: Duration = Duration::from_millis(500);
 
-/// A partition while one node leads it without a break or a compaction. Its offsets keep their records.
+/// A partition during a period in which one node leads it continuously and it is not compacted. Within that period, an
+/// offset always refers to the same record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Stream {
     /// The partition.
     pub partition_key: PartitionKey,
     /// The leader epoch since which the node leads it.
     pub since: LeaderEpoch,
-    /// The log's count of compactions. A part may reach into the log, which can be compacted while tiering is off.
+    /// The number of compactions of the log. It matters because a part may overlap the local log, which can be
+    /// compacted while tiering is off.
     pub compactions: Option<u64>,
 }
 
-/// Names a part.
+/// Identifies a cached part.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct PartKey {
-    /// Its partition.
+    /// The partition that the part belongs to.
     pub stream: Stream,
-    /// Its first offset.
+    /// The first offset of the part.
     pub offset: Offset,
 }
 
@@ -69,12 +74,13 @@ impl PartKey {
 
 #[derive(Debug)]
 struct Part<T> {
-    /// The offset after it, and when it got its memory; `None` while it is planned.
+    /// The part's end offset (exclusive), and the time at which it got its memory. `None` while the part is only
+    /// planned.
     admitted: Option<(Offset, Instant)>,
     bytes: u64,
     loaded: Option<T>,
     begun_at: Instant,
-    /// When a reader is next told that the load has failed or hangs.
+    /// The earliest time at which a reader next gets an error because the load has failed or hangs.
     error_at: Option<Instant>,
     used_at: Instant,
     is_ahead: bool,
@@ -93,7 +99,8 @@ impl<T> Part<T> {
         self.loaded.is_none() && (is_overdue || self.error_at.is_some())
     }
 
-    /// The lowest is displaced first. A part that is read ahead displaces none that a reader is waiting for.
+    /// The order in which parts are displaced, lowest first. Returns `None` if the part must stay. Read-ahead never
+    /// displaces a part that a reader is waiting for.
     fn rank(&self, now: Instant, is_for_reader: bool) -> Option<u8> {
         self.loaded.as_ref()?;
         let is_idle = now.since(self.used_at) >= IDLE;
@@ -109,16 +116,18 @@ impl<T> Part<T> {
     }
 }
 
-/// What a reader gets.
+/// The result of a reader's cache lookup.
 #[derive(Debug)]
 pub enum Lookup<T> {
-    /// The part, and the offset after it.
+    /// The part is loaded. The last value is its end offset (exclusive).
     Ready(PartKey, T, Offset),
-    /// A fetch with other records still waits for the part until this time.
+    /// The part is not loaded yet. If a time is given, the fetch waits for the part until then, even if it has other
+    /// records.
     Pending(Option<Instant>),
     /// The load has failed or hangs.
     Failed,
-    /// The caller must load the part that begins at its offset. Otherwise as `Pending`.
+    /// The caller must load the part that begins at the requested offset. The time has the same meaning as in
+    /// `Pending`.
     Begun(Instant),
 }
 
@@ -132,7 +141,7 @@ pub struct Cache<T> {
 }
 
 impl<T: Clone> Cache<T> {
-    /// `pool` is in bytes.
+    /// Creates an empty cache with a memory budget of `pool` bytes.
     #[must_use]
     pub const fn new(pool: u64) -> Self {
         Self {
@@ -143,7 +152,7 @@ impl<T: Clone> Cache<T> {
         }
     }
 
-    /// In bytes.
+    /// The memory that the parts use, in bytes.
     #[must_use]
     pub const fn used(&self) -> u64 {
         self.used
@@ -179,7 +188,7 @@ impl<T: Clone> Cache<T> {
         true
     }
 
-    /// What a reader of this offset gets.
+    /// Looks up the part that contains an offset, and plans its load if there is none.
     pub fn look_up(&mut self, wanted: PartKey, now: Instant) -> Lookup<T> {
         let Some((key, part)) = self.covering(wanted) else {
             return match self.begin(wanted, false, now) {
@@ -194,7 +203,8 @@ impl<T: Clone> Cache<T> {
                 part.error_at = Some(now + ERROR_PAUSE);
                 Lookup::Failed
             }
-            // The reader of a part that is read ahead has just had records, and returns soon.
+            // A fetch does not wait for a read-ahead part, because its consumer has just received records and will
+            // fetch again soon.
             (_, _, error_at) => {
                 let until = part.begun_at + FETCH_WAIT_MAX;
                 Lookup::Pending(
@@ -204,7 +214,8 @@ impl<T: Clone> Cache<T> {
         }
     }
 
-    /// Returns whether the reader turns out to be sequential, so that the next parts should be loaded.
+    /// Records a read of a part. Returns true the first time that the reader turns out to be sequential, in which case
+    /// the next parts should be loaded.
     pub fn on_read(&mut self, key: PartKey, is_finished: bool) -> bool {
         let Some(part) = self.parts.get_mut(&key) else {
             return false;
@@ -214,8 +225,8 @@ impl<T: Clone> Cache<T> {
         is_sequential && !std::mem::replace(&mut part.has_led_on, true)
     }
 
-    /// Begins the first of the `count` parts from `key` on that is absent and below `end`. Returns it, and how
-    /// many are still to follow it.
+    /// Plans the next read-ahead: the first of the `count` parts from `key` on that is not cached and begins below
+    /// `end`. Returns its key, and how many parts remain to be read ahead after it.
     pub fn begin_ahead(
         &mut self,
         mut key: PartKey,
@@ -226,7 +237,7 @@ impl<T: Clone> Cache<T> {
         for left in (0..count).rev() {
             match self.covering(key) {
                 _ if key.offset >= end => return None,
-                // A load that is being planned goes on by itself.
+                // A part that is still being planned has no end yet. Its own load continues the read-ahead.
                 Some((_, part)) => key.offset = part.end()?,
                 None => return self.begin(key, true, now).then_some((key, left)),
             }
@@ -234,8 +245,8 @@ impl<T: Clone> Cache<T> {
         None
     }
 
-    /// A size with which every partition that is being read can be read ahead. Parts shrink as more requests hang, so that
-    /// hundreds of those leave memory to the others.
+    /// The size for new parts, chosen so that every partition that is being read can be read ahead. Parts shrink as
+    /// more requests hang, so that even hundreds of hung requests leave memory for other reads.
     #[must_use]
     pub fn part_bytes(&self, now: Instant) -> u64 {
         let is_in_use = |part: &Part<T>| {
@@ -249,13 +260,14 @@ impl<T: Clone> Cache<T> {
         share.clamp(*PART_BYTES.start(), *PART_BYTES.end())
     }
 
-    /// The memory of the requests that hang, as far as it is beside the pool.
+    /// The memory of hung requests that is allowed on top of the pool, which is at most the pool's size.
     fn stalled_bytes(&self, now: Instant) -> u64 {
         let stalled = self.parts.values().filter(|part| part.is_stalled(now));
         stalled.map(|part| part.bytes).sum::<u64>().min(self.pool)
     }
 
-    /// Gives a planned part its memory. False if there is none now.
+    /// Reserves memory for a planned part, displacing other parts if necessary. Returns false if not enough memory can
+    /// be freed now.
     pub fn admit(&mut self, key: PartKey, end: Offset, bytes: u64, now: Instant) -> bool {
         let bytes = bytes.max(CHARGE_MIN);
         let is_for_reader = !self.parts[&key].is_ahead;
@@ -275,7 +287,7 @@ impl<T: Clone> Cache<T> {
         true
     }
 
-    /// Whether a reader has asked for the part lately.
+    /// Whether a reader has requested the part recently.
     #[must_use]
     pub fn is_wanted(&self, key: PartKey, now: Instant) -> bool {
         let part = &self.parts[&key];
@@ -287,7 +299,7 @@ impl<T: Clone> Cache<T> {
         self.parts.entry(key).and_modify(|part| part.error_at = at);
     }
 
-    /// The load of an admitted part has succeeded.
+    /// Records that the load of an admitted part has succeeded.
     pub fn on_loaded(&mut self, key: PartKey, loaded: T, now: Instant) {
         let part = self.parts.get_mut(&key).expect("only its load removes it");
         (part.loaded, part.used_at) = (Some(loaded), now);
@@ -320,7 +332,7 @@ impl<T: Clone> Cache<T> {
         self.check_invariants();
     }
 
-    /// Panics unless the totals are those of the parts, and within their limits.
+    /// Panics unless the totals match the parts and are within their limits.
     pub fn check_invariants(&self) {
         let parts = || self.parts.values();
         assert_eq!(self.used, parts().map(|part| part.bytes).sum::<u64>());

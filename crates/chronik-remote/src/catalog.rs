@@ -1,4 +1,4 @@
-//! What a restore needs of the cluster's metadata.
+//! The catalog: the cluster metadata that a restore needs.
 //!
 //! ```text
 //! catalog  list of node i32, list of topic, sized snapshot of the metadata image
@@ -16,39 +16,41 @@ use chronik_types::{NodeId, Timestamp, TopicId, Uuid};
 use crate::horizon::Horizon;
 use crate::object::{Object, read_time, write_time};
 
-/// A topic configuration as it takes effect, wherever it was set.
+/// The effective value of a topic configuration, wherever it was set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Setting {
-    /// Its name.
+    /// The configuration's name.
     pub name: String,
-    /// Its value.
+    /// The effective value.
     pub value: String,
-    /// Whether the topic sets it, and not the cluster or a node.
+    /// Whether the value is set on the topic, rather than inherited from the cluster or a node.
     pub is_own: bool,
 }
 
 /// A topic that is or was backed up.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CatalogTopic {
-    /// Names its objects.
+    /// The topic id, which is part of the keys of the topic's objects.
     pub id: TopicId,
-    /// Deleted topics may have the name of another.
+    /// The topic name. A deleted topic may have the same name as another topic.
     pub name: String,
-    /// How many it has.
+    /// The number of partitions.
     pub partitions: i32,
-    /// The least of its partitions.
+    /// The smallest replication factor among the topic's partitions.
     pub replication_factor: i16,
-    /// When the controller noticed that it was deleted, or [`Self::LOST`].
+    /// When the controller noticed that the topic was deleted, or [`Self::LOST`].
     pub deleted: Option<Timestamp>,
-    /// All that apply to it, by name.
+    /// All configurations that apply to the topic, each under its name.
     pub settings: Vec<Setting>,
 }
 
 impl CatalogTopic {
-    /// The time of deletion of a topic that the metadata has lost. No horizon reaches it.
+    /// The deletion time of a topic that vanished because metadata was lost. It is later than any horizon, so the topic
+    /// never expires.
     pub const LOST: Timestamp = Timestamp::from_millis(i64::MAX);
 
-    /// A topic that has objects and that no catalog has, because it did not exist for long. Its id is its name.
+    /// A placeholder for a topic that has objects but existed too briefly to appear in a catalog. Its id serves as its
+    /// name.
     #[must_use]
     pub fn unnamed(id: TopicId, partitions: i32) -> Self {
         Self {
@@ -61,7 +63,7 @@ impl CatalogTopic {
         }
     }
 
-    /// Whether it was deleted before the restore window began.
+    /// Whether the topic was deleted before the restore window began.
     #[must_use]
     pub fn is_expired(&self, horizon: Timestamp) -> bool {
         self.deleted.is_some_and(|deleted| deleted < horizon)
@@ -80,16 +82,17 @@ impl CatalogTopic {
 pub struct Catalog {
     /// The registered brokers.
     pub nodes: Vec<NodeId>,
-    /// Also those that have opted out, and the deleted ones.
+    /// The topics, including deleted ones and those that have opted out of the backup.
     pub topics: Vec<CatalogTopic>,
-    /// From `MetadataImage::encode`. It has the users' SCRAM verifiers, the ACLs and the quotas.
+    /// The output of `MetadataImage::encode`. It contains the users' SCRAM verifiers, the ACLs and the quotas.
     pub image: Bytes,
 }
 
 impl Catalog {
-    /// This catalog's topics that a later image lacks, as the next catalog records them.
+    /// Returns this catalog's topics that are missing from the later `image`, marked as deleted for the next catalog.
     ///
-    /// `stored` are the topics that have objects. An expired or lost topic is forgotten with the last of them.
+    /// `stored` contains the topics that have objects. An expired or lost topic is left out once it has no objects
+    /// left.
     #[must_use]
     pub fn departed(
         mut self,

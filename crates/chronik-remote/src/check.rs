@@ -8,7 +8,7 @@ use chronik_types::Uuid;
 
 const CONTENT: &[u8] = b"written by chronik remote check, and safe to delete";
 
-/// The operations in the order in which they were tried, each with its failure. After a failed put, only the
+/// Returns the operations in the order in which they were tried, each with its result. After a failed put, only the
 /// listing is tried.
 pub async fn check(store: &Store, random: Uuid) -> Vec<(&'static str, Result<(), String>)> {
     let objects = &store.objects;

@@ -1,11 +1,12 @@
-//! A chunk: record batches as the log has them, then a footer in the envelope of an object.
+//! The chunk format: record batches exactly as they are in the log, followed by a footer in the object envelope.
 //!
 //! ```text
 //! footer   list of block, list of aborted, list of (leader epoch i32, first offset i64)
 //! block    first offset i64, bytes u32, max timestamp i64, CRC-32C u32
 //! aborted  producer id i64, first offset i64, offset of the marker i64
 //! ```
-//! The blocks are whole batches and follow each other from position 0, so a reader can fetch and check a part.
+//! Blocks consist of whole batches and are contiguous from position 0, so a reader can fetch and verify part of a
+//! chunk.
 
 use bytes::Bytes;
 use chronik_protocol::BatchIter;
@@ -18,12 +19,12 @@ use crate::object::{Object, checksum, read_time, write_time};
 
 const BLOCK_BYTES: usize = 256 << 10;
 
-/// How large chunks and their lists become.
+/// The size limits of chunks and pages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sizes {
     /// A chunk is full once it has this many bytes.
     pub chunk_bytes: u64,
-    /// The chunks of a page, and the most that are merged at once. At least 4.
+    /// The number of chunks in a page, which is also the most that are merged at once. It must be at least 4.
     pub page_chunks: usize,
 }
 
@@ -37,7 +38,7 @@ impl Default for Sizes {
 }
 
 impl Sizes {
-    /// The size of a chunk that tests whether the store takes writes again.
+    /// The size of a probe chunk, which tests whether the store accepts writes again.
     #[must_use]
     pub const fn probe_bytes(self) -> u64 {
         self.chunk_bytes.div_ceil(256)
@@ -106,10 +107,11 @@ impl Object for Footer {
     }
 }
 
-/// Collects consecutive reads of a log.
+/// Builds a chunk from consecutive reads of a log.
 #[derive(Debug)]
 pub struct ChunkBuilder {
-    /// Whether it may become the only copy of its records, so that a checksum for the store is worth its cost.
+    /// Whether the chunk may become the only copy of its records. If so, sending the store a checksum is worth the
+    /// cost.
     pub is_tiered: bool,
     pub(crate) entry: Entry,
     pub(crate) parts: Vec<Bytes>,
@@ -117,7 +119,7 @@ pub struct ChunkBuilder {
 }
 
 impl ChunkBuilder {
-    /// A chunk that follows one that ends at `base`. `suffix` is random.
+    /// Starts a chunk at `base`, the end offset of the previous chunk. `suffix` is random.
     #[must_use]
     pub fn new(base: Offset, suffix: u64) -> Self {
         let entry = Entry {
@@ -137,19 +139,19 @@ impl ChunkBuilder {
         }
     }
 
-    /// Of the batches so far.
+    /// The total size of the batches added so far.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.entry.bytes
     }
 
-    /// The offset after its last batch, or else its base.
+    /// The offset after the last batch, or the base offset if the chunk is empty.
     #[must_use]
     pub const fn end(&self) -> Offset {
         self.entry.end
     }
 
-    /// The random end of its key.
+    /// The random suffix of the chunk's key.
     #[must_use]
     pub const fn suffix(&self) -> u64 {
         self.entry.suffix

@@ -1,6 +1,6 @@
 //! Reads parts of a chunk, and checks each block.
 //!
-//! Keeps: no batch is returned that begins at or beyond the end of the chunk's entry.
+//! Invariant: a batch that begins at or beyond the end offset in the chunk's entry is never returned.
 
 use std::ops::Range;
 
@@ -15,7 +15,7 @@ use crate::chunk::{Block, Footer};
 use crate::manifest::Entry;
 use crate::object::{PartitionKey, checksum, unseal};
 
-/// What [`ChunkReader::next`] reads with one request, about.
+/// The approximate number of bytes that [`ChunkReader::next`] reads with one request.
 const READ_BYTES: u64 = 1 << 20;
 
 /// The footer of a stored chunk.
@@ -32,14 +32,14 @@ pub struct ChunkIndex {
 pub struct Span {
     blocks: Range<usize>,
     positions: Range<u64>,
-    /// The offset with which it begins.
+    /// The first offset of the span.
     pub first: Offset,
     /// The offset with which the next span or chunk begins.
     pub end: Offset,
 }
 
 impl Span {
-    /// Of its batches.
+    /// The total size of the span's batches.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.positions.end - self.positions.start
@@ -51,7 +51,7 @@ fn bytes_of(blocks: &[Block]) -> u64 {
 }
 
 impl ChunkIndex {
-    /// That of its chunk.
+    /// The entry of the chunk that this index describes.
     #[must_use]
     pub const fn entry(&self) -> &Entry {
         &self.entry
@@ -80,7 +80,8 @@ impl ChunkIndex {
         }
     }
 
-    /// About `bytes` from the block with `from` on. A small rest of the chunk is included, which saves a request.
+    /// Returns a span of about `bytes` that starts at the block containing `from`. If only a small remainder of the
+    /// chunk would be left, it is included, which saves a request.
     #[must_use]
     pub fn span(&self, from: Offset, bytes: u64) -> Span {
         let first = self.block_of(from);
@@ -96,7 +97,8 @@ impl ChunkIndex {
         self.span_of(first..end)
     }
 
-    /// The blocks from the one with `from` on that have a timestamp of at least `time`, one by one.
+    /// Returns one span for each block whose maximum timestamp is at least `time`, starting at the block containing
+    /// `from`.
     pub fn spans_since(&self, from: Offset, time: Timestamp) -> impl Iterator<Item = Span> {
         let blocks = self.blocks.iter().enumerate();
         (blocks.skip(self.block_of(from)))
@@ -175,13 +177,13 @@ impl Archive {
             .map_err(|error| self.undecodable(&index.key, error))
     }
 
-    /// The whole batches of a span, checked.
+    /// Reads the batches of a span and verifies their checksums.
     pub async fn read_span(&self, index: &ChunkIndex, span: &Span) -> Result<Bytes, ArchiveError> {
         let bytes = self.get_exact(&index.key, span.positions.clone()).await?;
         (index.checked(span, bytes)).map_err(|error| self.undecodable(&index.key, error))
     }
 
-    /// Reads a chunk's footer. The reader begins with the block that has `from`.
+    /// Reads a chunk's footer, and returns a reader that starts at the block containing `from`.
     pub async fn open_chunk(
         &self,
         partition_key: PartitionKey,
@@ -205,9 +207,9 @@ impl Archive {
 pub struct ChunkReader<'a> {
     archive: &'a Archive,
     index: ChunkIndex,
-    /// A small chunk is read with its footer.
+    /// All batches of a small chunk, which are read in the same request as its footer.
     whole: Option<Bytes>,
-    /// An offset of the next block.
+    /// An offset within the next block to read, or `None` at the end.
     next: Option<Offset>,
 }
 
@@ -218,7 +220,7 @@ impl ChunkReader<'_> {
         self.index.aborted()
     }
 
-    /// The next whole batches, checked; `None` at the end.
+    /// Reads and verifies the next batches. Returns `None` at the end of the chunk.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ArchiveError> {
         match self.next_span() {
             Some(span) => self.check(&span, self.fetch(&span).await?).map(Some),
@@ -232,7 +234,7 @@ impl ChunkReader<'_> {
         Some(span)
     }
 
-    /// The bytes of a span, unchecked.
+    /// Reads the bytes of a span without verifying them.
     pub(crate) async fn fetch(&self, span: &Span) -> Result<Bytes, ArchiveError> {
         let key = &self.index.key;
         let positions = span.positions.clone();
@@ -242,7 +244,7 @@ impl ChunkReader<'_> {
         }
     }
 
-    /// The whole batches in the bytes of a span.
+    /// Verifies the bytes of a span, and returns its batches.
     pub(crate) fn check(&self, span: &Span, bytes: Bytes) -> Result<Bytes, ArchiveError> {
         let checked = self.index.checked(span, bytes);
         checked.map_err(|error| self.archive.undecodable(&self.index.key, error))

@@ -6,10 +6,10 @@ use chronik_types::Offset;
 
 use crate::archive::ArchiveError;
 
-/// Whether reading goes on past a damaged object. A request that fails is always an error.
+/// Whether a read continues after a damaged object. A failed request is always an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum OnDamage {
-    /// The object is the error.
+    /// The read fails with an error that names the object.
     #[default]
     Fail,
     /// The object is reported, and the rest is read.
@@ -17,7 +17,7 @@ pub enum OnDamage {
 }
 
 impl OnDamage {
-    /// Returns the error as `Ok` if reading goes on.
+    /// Returns the error as `Ok` if reading may continue, and as `Err` otherwise.
     pub(crate) fn admit(self, error: ArchiveError) -> Result<ArchiveError, ArchiveError> {
         match self == Self::Skip && error.is_damage() {
             true => Ok(error),
@@ -25,7 +25,7 @@ impl OnDamage {
         }
     }
 
-    /// `None` for an object that is passed over. It is added to `damaged` once.
+    /// Returns `None` if a damaged object is skipped, and adds its error to `damaged` unless it is already there.
     pub(crate) fn pass<T>(
         self,
         read: Result<T, ArchiveError>,
@@ -45,14 +45,16 @@ impl OnDamage {
 /// A damaged chunk or page of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
-    /// Names the object.
+    /// The error, which names the object.
     pub error: ArchiveError,
-    /// The offsets that are lost with it. It is empty for a page whose chunks are looked for by their names.
+    /// The offsets that are lost with the object. The range is empty for a damaged page whose chunks are instead
+    /// searched for by their names.
     pub lost: Range<Offset>,
 }
 
 impl Damage {
-    /// Appends it to a partition's list, or extends the last entry if it continues that.
+    /// Appends this damage to a partition's list, or extends the last entry if it is for the same object and the ranges
+    /// are contiguous.
     pub fn add_to(self, list: &mut Vec<Self>) {
         match list.last_mut() {
             Some(last) if last.error == self.error && last.lost.end >= self.lost.start => {

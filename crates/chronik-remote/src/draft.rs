@@ -1,8 +1,8 @@
 //! The next manifest of a partition, which its leader builds from the newest one. No I/O.
 //!
-//! Keeps: a manifest's chunks belong to one history of the log, and a compacted topic's chunks have no value
-//! whose tombstone they lack. Records that the log has lost stay in an earlier generation. A tiered partition's
-//! manifest does not follow the log's start: only [`Draft::trim`] drops records below it.
+//! Invariants: a manifest's chunks all belong to one history of the log, and a compacted topic's chunks never contain a
+//! deleted value without its tombstone. Records that the log has lost stay in an earlier generation. A tiered
+//! partition's manifest does not follow the local log start offset: only [`Draft::trim`] drops its records.
 
 use chronik_types::{LeaderEpoch, Offset, Timestamp};
 use chronik_variants::BrokenVariant;
@@ -11,11 +11,11 @@ use crate::chunk::Sizes;
 use crate::manifest::{Entry, Generation, Manifest, Page};
 use crate::object::Version;
 
-/// A chunk is small below this part of a full one.
+/// A chunk counts as small if it is below the full chunk size divided by this number.
 const SMALL_PART: u64 = 8;
-/// Fewer small chunks before a large one are not worth a request.
+/// A run of fewer small chunks before a large chunk is not worth merging.
 const RUN_MIN: usize = 4;
-/// A compacted topic is uploaded anew when its chunks exceed twice its log by this much.
+/// A compacted topic is uploaded again when its chunks are larger than twice its log plus this many bytes.
 const SLACK_BYTES: u64 = 64 << 10;
 
 /// The leader's log at one moment.
@@ -25,28 +25,28 @@ pub struct LogView {
     pub start: Offset,
     /// The log end offset, which may not be committed.
     pub end: Offset,
-    /// Of its segments.
+    /// The total size of the log's segments.
     pub bytes: u64,
     /// Whether `cleanup.policy` has `compact`.
     pub is_compacted: bool,
     /// The number of compactions since the node's start; `None` while one runs.
     pub compactions: Option<u64>,
-    /// Below it the log is compacted.
+    /// The cleaner offset: the log is compacted below it.
     pub cleaned: Offset,
-    /// Below it tombstones and markers may be missing.
+    /// The removal offset: tombstones and transaction markers below it may have been removed.
     pub removal: Offset,
     /// Whether a deletion of records waits for the next manifest.
     pub awaits_trim: bool,
 }
 
 impl LogView {
-    /// Whether no compaction runs, or will.
+    /// Whether no compaction is running and the topic is not compacted, so none will start.
     pub(crate) const fn is_settled(&self) -> bool {
         self.compactions.is_some() && !self.is_compacted
     }
 }
 
-/// What a tiered partition keeps, on the disks and in the store together.
+/// The retention limits of a tiered partition, which apply to the local disks and the store together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Retention {
     /// Records from before this time are deleted.
@@ -55,33 +55,34 @@ pub(crate) struct Retention {
     pub(crate) bytes: Option<u64>,
 }
 
-/// How a new leader goes on from the newest manifest.
+/// How a new leader continues from the newest manifest.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Resumed {
     /// The log has the manifest's last batch.
     Continued(Draft),
-    /// The log has lost records, and has no new ones. The manifest stays in force.
+    /// The log has lost records and has no new ones yet. The stored manifest remains current.
     Shorter,
-    /// The log has other records than the manifest, so the draft begins a new generation.
+    /// The log's records differ from the manifest's, so the draft begins a new generation.
     Diverged(Draft),
     /// As `Diverged`, but the draft must keep its evicted records: the caller passes the offset to
     /// [`Draft::cut_at`].
     Uncut(Draft, Offset),
 }
 
-/// The next manifest, and how far the log has been read for it.
+/// The next manifest, and how far the log has been read to build it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Draft {
     manifest: Manifest,
-    /// At or beyond the manifest's end: the log has no batch between the two.
+    /// The next offset to read. It is at or beyond the manifest's end, and the log has no batch between the two.
     position: Offset,
     is_changed: bool,
-    /// [`LogView::compactions`] from before its first chunk was read, if this leader has read them all.
+    /// The value of [`LogView::compactions`] before the first chunk was read. `None` unless this leader has read all
+    /// the chunks.
     compactions: Option<u64>,
 }
 
 impl Draft {
-    /// For a partition without a manifest.
+    /// Creates the draft for a partition that has no manifest.
     #[must_use]
     pub(crate) fn new(log: &LogView) -> Self {
         let mut draft = Self::of(Manifest::default());
@@ -99,7 +100,8 @@ impl Draft {
         }
     }
 
-    /// `epoch_at` gives the leader epoch of an offset in the log.
+    /// Compares the newest stored manifest with the log, to decide how the upload continues. `epoch_at` gives the
+    /// leader epoch of an offset in the log.
     pub(crate) fn resume(
         version: Version,
         manifest: &Manifest,
@@ -117,7 +119,7 @@ impl Draft {
         };
         let agrees = |entry: &Entry| {
             let epoch = epoch_at(entry.end.plus(-1));
-            // A replica that copied a compacted log knows no epoch whose batches were all removed.
+            // A replica that has fetched a compacted log does not know the epochs whose batches were all removed.
             let may_be_unknown = entry.end <= log.cleaned;
             entry.end <= log.end
                 && (epoch == Some(entry.last_epoch)
@@ -147,7 +149,7 @@ impl Draft {
         Resumed::Diverged(draft)
     }
 
-    /// The records from `offset` on, and those that share a chunk or a page with them, are uploaded again.
+    /// Discards the records from `offset` on, and those in the same chunk or page, so that they are uploaded again.
     pub(crate) fn discard_from(&mut self, offset: Offset, log: &LogView) {
         self.manifest.pages.retain(|entry| entry.end <= offset);
         self.manifest.chunks.retain(|entry| entry.end <= offset);
@@ -158,8 +160,8 @@ impl Draft {
         self.check_invariants();
     }
 
-    /// The records from `offset` on are uploaded again, and all before it stay. `page` has the chunks of
-    /// [`Manifest::page_around`] that offset.
+    /// Discards exactly the records from `offset` on, so that they are uploaded again. `page` must hold the chunks of
+    /// the page that [`Manifest::page_around`] returns for that offset.
     pub(crate) fn cut_at(&mut self, offset: Offset, page: Option<Page>) {
         let manifest = &mut self.manifest;
         let start = manifest.log_start;
@@ -185,9 +187,10 @@ impl Draft {
         }
     }
 
-    /// Where retention moves the start of a tiered partition. `first_page` has the chunks of the first page.
+    /// Returns the log start offset that retention gives a tiered partition. `first_page` has the chunks of the first
+    /// page.
     ///
-    /// A chunk without timestamps expires with the next one that has some.
+    /// A chunk without timestamps expires together with the next chunk that has timestamps.
     #[must_use]
     pub(crate) fn retained_start(&self, first_page: Option<&Page>, retention: Retention) -> Offset {
         let manifest = &self.manifest;
@@ -220,8 +223,8 @@ impl Draft {
         self.check_invariants();
     }
 
-    /// Drops the generations whose records retention would have deleted: those below the log's start, and
-    /// those that ended before `expired`.
+    /// Drops the generations whose records retention would have deleted: those below the log start offset, and those
+    /// that ended before `expired`.
     pub(crate) fn expire_generations(&mut self, log: &LogView, expired: Timestamp) {
         let start = match self.manifest.may_have_evicted {
             true => self.manifest.log_start,
@@ -233,7 +236,7 @@ impl Draft {
         self.is_changed |= earlier.len() != before;
     }
 
-    /// The manifest is stored again although it has the same records.
+    /// Marks the manifest as changed, so that it is stored again even though it has the same records.
     pub(crate) const fn touch(&mut self) {
         self.is_changed = true;
     }
@@ -253,8 +256,8 @@ impl Draft {
         !self.manifest.may_have_evicted && log.removal > self.position.max(self.manifest.removal)
     }
 
-    /// Whether the chunks are mostly superseded values, or have records that compaction removed before it was
-    /// turned off.
+    /// Whether the chunks consist mostly of superseded values, or contain records that compaction removed from the log
+    /// before compaction was turned off.
     #[must_use]
     pub(crate) fn is_outdated(&self, log: &LogView) -> bool {
         match log.is_compacted {
@@ -273,7 +276,8 @@ impl Draft {
             || BrokenVariant::CompactedChunksTiered.is_active()
     }
 
-    /// Drops what the log has deleted. Returns whether it has begun anew, because the chunks are stale.
+    /// Drops the records that the log has deleted. Returns true if the chunks were stale and the draft has therefore
+    /// restarted.
     pub(crate) fn follow(&mut self, log: &LogView) -> bool {
         if self.manifest.may_have_evicted && !BrokenVariant::TieredManifestFollowsLog.is_active() {
             return false;
@@ -289,14 +293,14 @@ impl Draft {
         is_stale
     }
 
-    /// Replaces the entries up to `last` by those of `anew`, which has read the log that far. False if `anew` has
-    /// no chunk.
+    /// Replaces the entries up to `last` with those of `anew`, a draft that has read the log up to the same offset.
+    /// Returns false if `anew` has no chunk.
     pub(crate) fn splice(&mut self, mut anew: Self, last: &Entry) -> bool {
         anew.trim(self.manifest.log_start);
         let Some(joint) = anew.manifest.chunks.last_mut() else {
             return false;
         };
-        // Compaction may have removed the last batches.
+        // Compaction may have removed the last batches, so the last new chunk is extended to where the old one ended.
         (joint.end, joint.last_epoch) = (last.end, last.last_epoch);
         let manifest = &mut self.manifest;
         let older = anew.manifest;
@@ -316,7 +320,7 @@ impl Draft {
         self.position
     }
 
-    /// The log was read up to `position`, and these chunks have all its batches.
+    /// Records that the log has been read up to `position`, and that `chunks` contain all the batches read.
     pub(crate) fn advance(&mut self, chunks: &[Entry], position: Offset) {
         for &chunk in chunks {
             assert_eq!(chunk.base, self.manifest.end(), "chunks are contiguous");
@@ -328,10 +332,10 @@ impl Draft {
         self.check_invariants();
     }
 
-    /// Consecutive small chunks that one chunk should replace now.
+    /// Returns a run of consecutive small chunks that should be merged into one now.
     ///
-    /// A tiered partition's records expire with their chunk's newest one. So only chunks from the same eighth
-    /// of `retention_ms` are merged.
+    /// A tiered partition's records expire only when the newest record of their chunk does. So chunks are merged only
+    /// if their timestamps fall into the same period of one eighth of `retention_ms`.
     #[must_use]
     pub(crate) fn small_run(&self, sizes: Sizes, retention_ms: Option<u64>) -> Option<Vec<Entry>> {
         let period = retention_ms.filter(|_| self.manifest.may_have_evicted);
@@ -343,7 +347,7 @@ impl Draft {
         let runs = chunks.split(is_large);
         let mut runs = runs.flat_map(|run| run.chunk_by(|a, b| period_of(a) == period_of(b)));
         runs.find_map(|run| {
-            // Partitions that began together do not all merge in one round.
+            // The threshold is randomized, so that partitions that started together do not all merge in the same round.
             let spread = usize::try_from(run.first()?.suffix % half as u64).unwrap_or(0);
             let mut bytes = 0;
             let full = run.iter().position(|chunk| {
@@ -357,7 +361,7 @@ impl Draft {
         })
     }
 
-    /// Replaces the chunks of [`Self::small_run`] by the stored one that has their batches.
+    /// Replaces the chunks of [`Self::small_run`] with the merged chunk, once that is stored.
     pub(crate) fn on_merged(&mut self, merged: Entry) {
         let chunks = &mut self.manifest.chunks;
         let first = chunks.partition_point(|chunk| chunk.base < merged.base);
@@ -377,7 +381,7 @@ impl Draft {
         (chunks.len() >= count + count / 2).then(|| Page(chunks[..count].to_vec()))
     }
 
-    /// Replaces the chunks of a stored page by its entry.
+    /// Replaces the chunks of a stored page with the page's entry.
     pub(crate) fn on_page_stored(&mut self, page: Entry) {
         self.manifest.chunks.retain(|chunk| chunk.end > page.end);
         self.manifest.pages.push(page);
@@ -390,13 +394,13 @@ impl Draft {
         &self.manifest
     }
 
-    /// The manifest to store, unless the stored one has the same records.
+    /// Returns the manifest to store, or `None` if the stored manifest has the same records.
     pub(crate) fn prepare_publication(&mut self, covered: Timestamp) -> Option<&Manifest> {
         self.manifest.covered = covered;
         self.is_changed.then_some(&self.manifest)
     }
 
-    /// The result of [`Self::prepare_publication`] is stored.
+    /// Records that the result of [`Self::prepare_publication`] has been stored.
     pub(crate) const fn on_published(&mut self) {
         self.is_changed = false;
     }

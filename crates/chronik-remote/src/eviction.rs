@@ -1,12 +1,13 @@
-//! When the leader of a tiered partition moves its log's start, and how far. No I/O.
+//! Decides when the leader of a tiered partition evicts records by advancing its local log start offset, and how far.
+//! No I/O.
 //!
 //! ```text
 //! idle ─ records are due ─► the upload stores a manifest ─► waiting ─ after the fence ─► checking ─► evict, idle
 //! ```
-//! While it is checking, the caller confirms the leadership, and verifies the chunks in the store.
+//! In the checking state, the caller confirms the leadership and verifies the chunks in the store.
 //!
-//! Keeps I20: a leader evicts only below the end of a manifest that it has stored, and only if it still led
-//! afterwards, so that every later leader continues that manifest.
+//! Maintains I20: a leader evicts only below the end of a manifest that it has stored itself, and only if it was still
+//! the leader after storing it. Every later leader therefore continues from that manifest.
 
 #[cfg(test)]
 mod tests;
@@ -21,31 +22,33 @@ use crate::manifest::{Entry, Manifest, Page};
 use crate::upload::{Published, Upload};
 use crate::view::UploadSettings;
 
-/// Of one check, so that a long backlog is evicted step by step.
+/// The maximum number of pages per check, so that a long backlog is evicted step by step.
 const PAGES_MAX: usize = 4;
-/// The same for its chunks, which it may have to read.
+/// The maximum total size of the chunks per check, because the check may have to read them.
 const CHECKED_BYTES_MAX: u64 = 2 << 30;
-/// A manifest between two rounds is always worth this part of a chunk.
+/// An extra manifest between two rounds is always worthwhile if the due bytes are at least the chunk size divided by
+/// this number.
 const WORTHWHILE_PART: u64 = 32;
-/// For fewer bytes a partition gets this many in a row, and then one more in each interval.
+/// With fewer due bytes, a partition may request this many extra manifests in a row, and after that one per interval.
 const SMALL_REQUESTS_MAX: u32 = 8;
 
-/// What a tiered partition has on the leader's disk.
+/// The state of a tiered partition on the leader's disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct EvictionView {
-    /// By the monotonic clock.
+    /// The current time on the monotonic clock.
     pub now: Instant,
-    /// That of the log on the disk.
+    /// The start offset of the local log.
     pub log_start: Offset,
-    /// Exclusive.
+    /// The high watermark (exclusive).
     pub high_watermark: Offset,
-    /// The local retention does not keep the stable records below this offset.
+    /// The stable records below this offset are past the local retention, and so are due for eviction.
     pub due_end: Offset,
-    /// About the size of these records.
+    /// The approximate size of the records that are due.
     pub due_bytes: u64,
-    /// Whether the disk of a replica is filling.
+    /// Whether the disk of a replica is running out of space.
     pub is_short_of_space: bool,
-    /// The start that a manifest must have before a deletion can take effect, if one waits.
+    /// If a deletion of records is pending, the log start offset that a manifest must have before the deletion can take
+    /// effect.
     pub pending_trim: Option<Offset>,
 }
 
@@ -67,18 +70,18 @@ impl EvictionView {
     }
 }
 
-/// Records that may go if the store has their chunks.
+/// A range of records that may be evicted if the store has their chunks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EvictionCheck {
     published: Published,
-    /// The records below it are gone or deleted.
+    /// The first offset to check. The records below it are already evicted or deleted.
     from: Offset,
     end: Offset,
     deletes: bool,
 }
 
 impl EvictionCheck {
-    /// Whether it would evict records that are not deleted.
+    /// Whether any record that is not deleted would be evicted, so that its chunk must be verified.
     #[must_use]
     pub fn needs_chunks(&self) -> bool {
         self.from < self.end
@@ -98,7 +101,7 @@ impl EvictionCheck {
         self.all_pages().take(PAGES_MAX).copied().collect()
     }
 
-    /// The chunks to look for, given the contents of [`Self::pages`].
+    /// The chunks to verify, given the contents of [`Self::pages`].
     #[must_use]
     pub fn chunks(&self, pages: Vec<Page>) -> Vec<Entry> {
         let mut chunks: Vec<_> = pages.into_iter().flat_map(|page| page.0).collect();
@@ -115,58 +118,61 @@ impl EvictionCheck {
     }
 }
 
-/// What a check has found of one chunk.
+/// The result of checking one chunk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Finding {
-    /// The store has it intact.
+    /// The chunk is intact in the store.
     Present(Entry),
-    /// The store lacks it, or has it corrupt.
+    /// The chunk is missing from the store, or corrupt.
     Missing(Entry),
-    /// Why it cannot be relied on.
+    /// The chunk cannot be relied on, for the given reason.
     Unknown(String),
 }
 
-/// What a check has found.
+/// The results of a check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Findings {
-    /// Whether the controller has confirmed the metadata since the check began, and the node leads by it.
+    /// Whether the controller has confirmed the node's metadata since the check began, and that metadata names the node
+    /// as leader.
     pub is_leading: bool,
-    /// In the order of [`EvictionCheck::chunks`]; an error if the store is not the topic's, or unreachable.
+    /// The findings in the order of [`EvictionCheck::chunks`], or an error if the store is unreachable or is not the
+    /// topic's store.
     pub chunks: Result<Vec<Finding>, String>,
 }
 
-/// The replicas drop the records below `end`. Clients may read those from `start` on.
+/// An instruction for the replicas to drop the records below `end`. Clients may still read from `start` on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Evict {
-    /// That of the manifest.
+    /// The log start offset of the manifest.
     pub start: Offset,
-    /// Exclusive.
+    /// The end of the records to drop (exclusive).
     pub end: Offset,
 }
 
-/// The eviction of one partition, for as long as this node leads it without a break.
+/// The eviction state of one partition, for as long as this node leads it continuously.
 #[derive(Debug)]
 pub struct Eviction {
     settings: UploadSettings,
-    /// How long a controller that is cut off still confirms its metadata.
+    /// How long a controller that is cut off from its quorum may still confirm its metadata as current.
     fence: Duration,
-    /// A later manifest does not replace it, or a busy partition would wait for ever.
+    /// The manifest that waits for the fence time to pass. A later manifest does not replace it, because a busy
+    /// partition would otherwise wait for ever.
     waiting: Option<Published>,
     is_checking: bool,
-    /// While a request for records is outstanding: when the manifest before it was stored.
+    /// Set while a request to upload records is outstanding, to the time at which the previous manifest was stored.
     requested_after: Option<Option<Instant>>,
-    /// Each small request adds an interval to it.
+    /// The rate limiter for small manifest requests: each one advances this time by an interval.
     small_requests_until: Instant,
     pending_trim: Option<Offset>,
     backoff: Backoff,
-    /// Whether the last failure would stop a deletion too.
+    /// Whether the last failure concerned the whole store, in which case it also blocks deletions.
     is_store_unusable: bool,
-    /// Whether a disk is filling while no manifest permits eviction yet.
+    /// Whether a disk is running out of space while no manifest permits eviction yet.
     is_waiting_for_upload: bool,
 }
 
 impl Eviction {
-    /// A manifest is relied on once it has been stored for the time `fence`.
+    /// Creates the state. A manifest is relied on only when the time `fence` has passed since it was stored.
     #[must_use]
     pub fn new(settings: UploadSettings, fence: Duration) -> Self {
         Self {
@@ -183,7 +189,7 @@ impl Eviction {
         }
     }
 
-    /// Why the records that are due cannot go.
+    /// Why the records that are due cannot be evicted.
     #[must_use]
     pub fn error(&self) -> Option<&str> {
         let reason =
@@ -191,13 +197,13 @@ impl Eviction {
         (self.backoff.error()).or_else(|| self.is_waiting_for_upload.then_some(reason))
     }
 
-    /// The topic is not tiered, so nothing is due.
+    /// Resets the state, because the topic is not tiered and so nothing is due.
     pub fn on_untiered(&mut self) {
         (self.waiting, self.is_waiting_for_upload) = (None, false);
         self.backoff.on_success();
     }
 
-    /// Asks the upload for the manifest that is needed. Returns the check to run now, if any.
+    /// Requests the manifest that the eviction needs from the upload. Returns the check to run now, if any.
     pub fn next_check(
         &mut self,
         upload: &mut Upload,
@@ -218,7 +224,8 @@ impl Eviction {
         if view.due_end <= view.log_start && view.pending_trim.is_none() && ripe.is_none() {
             self.backoff.on_success();
         }
-        // A manifest that waits is evicted first, which bounds the number of small chunks.
+        // No new manifest is requested until the waiting one has been used for eviction, which bounds the number of
+        // small chunks.
         if view.due_end > view.log_start && self.waiting.is_none() {
             self.request_manifest(upload, view);
         }
@@ -252,7 +259,7 @@ impl Eviction {
         self.requested_after = Some(published_at);
     }
 
-    /// Otherwise the records wait for the next round.
+    /// Whether the due records justify an extra manifest now. If not, they wait for the next round.
     fn is_worth_a_manifest(&mut self, view: &EvictionView) -> bool {
         let worthwhile = self.settings.sizes.chunk_bytes / WORTHWHILE_PART;
         if view.is_short_of_space || view.due_bytes >= worthwhile {
@@ -267,7 +274,7 @@ impl Eviction {
         is_allowed
     }
 
-    /// The check has ended. Returns what the replicas may drop now.
+    /// Handles the results of a check. Returns the records that the replicas may drop now.
     pub fn on_checked(
         &mut self,
         upload: &mut Upload,
@@ -304,7 +311,7 @@ impl Eviction {
             None => self.backoff.on_success(),
         }
         let is_leading = findings.is_leading || BrokenVariant::EvictsWithoutLeadership.is_active();
-        // Deleted records go whatever keeps the others.
+        // Deleted records are dropped even if an obstacle prevents the eviction of other records.
         let is_valid = is_leading
             && check.published.history == upload.history()
             && (check.deletes || end > check.from);
@@ -314,7 +321,7 @@ impl Eviction {
         })
     }
 
-    /// Panics if the state contradicts itself or the upload's.
+    /// Panics if the state is inconsistent in itself or with the upload's state.
     pub fn check_invariants(&self, upload: &Upload) {
         assert!(!self.is_checking || self.waiting.is_none());
         let histories = self.waiting.iter().map(|waiting| waiting.history);

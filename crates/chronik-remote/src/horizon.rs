@@ -1,8 +1,8 @@
-//! The beginning of the restore window, and the versions that it keeps. No I/O.
+//! The horizon, which is the start of the restore window, and the versions that must be kept for that window. No I/O.
 //!
-//! A restore of a time reads the greatest version that was written until then. So the versions below the one
-//! that was in force at the horizon are never read again. A sweep stores a mark with its horizon before it
-//! deletes anything, unless the store is full, and a restore refuses the times before the latest mark.
+//! A restore to a given time reads the highest version that was written up to that time. So the versions older than the
+//! one that was current at the horizon are never read again. A sweep stores a mark with its horizon before it deletes
+//! anything, unless the store is full, and a restore rejects times before the latest mark.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,22 +13,23 @@ use chronik_variants::BrokenVariant;
 
 use crate::object::{Object, Version};
 
-/// The horizon advances in this many steps per window. A sweep reads the whole window, so a longer one costs no more.
+/// The horizon advances in this many steps per window. Each sweep reads the whole window, so with a fixed number of
+/// steps a longer window does not cost more.
 const STEPS: i64 = 4;
-/// More than trusted clocks can differ.
+/// A time this far in the future is considered wrong, because trusted clocks cannot differ by that much.
 const FUTURE_MS: i64 = 15 * 60_000;
 
 /// The beginning of the restore window at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Horizon {
-    /// What was in force at this time or later is kept.
+    /// Versions that were current at this time or later are kept.
     pub time: Timestamp,
-    /// By a trusted clock.
+    /// The current time, from a trusted clock.
     pub now: Timestamp,
 }
 
 impl Horizon {
-    /// At least `window` before `now`.
+    /// Returns a horizon that is at least `window` before `now`.
     #[must_use]
     pub fn new(now: Timestamp, window: Duration) -> Self {
         let window = i64::try_from(window.as_millis()).unwrap_or(i64::MAX);
@@ -38,18 +39,18 @@ impl Horizon {
         Self { time, now }
     }
 
-    /// Whether only a wrong clock can have given this time.
+    /// Whether this time is so far in the future that it must come from a wrong clock.
     pub(crate) fn is_in_future(self, time: Timestamp) -> bool {
         time.as_millis() > self.now.as_millis().saturating_add(FUTURE_MS)
     }
 
-    /// The first version in the window. A later one with an older time has it from a wrong clock.
+    /// The first version inside the window. If a later version has an older time, that time comes from a wrong clock.
     pub(crate) fn first_inside(self, versions: &BTreeSet<Version>) -> Option<Version> {
         let mut versions = versions.iter().copied();
         versions.find(|version| version.time > self.time && !self.is_in_future(version.time))
     }
 
-    /// The least version to keep; `None` keeps all.
+    /// The lowest version to keep. `None` means that all versions are kept.
     pub(crate) fn floor(self, versions: &BTreeSet<Version>) -> Option<Version> {
         let first = self.first_inside(versions);
         if BrokenVariant::SweepInsideWindow.is_active() && first.is_some() {
@@ -65,7 +66,7 @@ impl Horizon {
     }
 }
 
-/// Has no body: the time of its version is a horizon.
+/// A horizon mark. It has no body, because the time in its version is the horizon.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Mark;
 
@@ -85,7 +86,7 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    /// The hours of the versions that a window of a day keeps in hour 100.
+    /// Returns the hours of the versions that a one-day window keeps at hour 100.
     fn kept(hours: &[i64]) -> Vec<i64> {
         let at = |hour: i64| Timestamp::from_millis(hour * HOUR);
         let horizon = Horizon::new(at(100), Duration::from_secs(24 * 3_600));

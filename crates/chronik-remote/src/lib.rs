@@ -10,11 +10,11 @@
 //!                                            pages/<offset>-<suffix>
 //!                                            chunks/<offset>-<suffix>
 //! ```
-//! Keeps: no key is used twice, and of several versions the greatest counts. Only `archive`, `check`, `chunk_reader`,
-//! `point`, `records`, `salvage` and `sweep` make requests.
+//! Invariants: no key is used twice, and the highest version in a folder is the current one. Only `archive`, `check`,
+//! `chunk_reader`, `point`, `records`, `salvage` and `sweep` make requests.
 //!
-//! A node's decisions are state machines without I/O: for each partition that it leads `upload`, `eviction` and
-//! `sweep/schedule`, and for the node `rounds`, `cache` and `read_problems` (decision 0046).
+//! A node's decisions are made by state machines without I/O (decision 0046). `upload`, `eviction` and `sweep/schedule`
+//! exist once for each partition that the node leads; `rounds`, `cache` and `read_problems` exist once per node.
 
 mod aborted;
 mod archive;

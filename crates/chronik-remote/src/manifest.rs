@@ -1,4 +1,4 @@
-//! The list of a partition's chunks.
+//! The manifest: the list of a partition's chunks.
 //!
 //! ```text
 //! manifest    covered i64, log start i64, removal offset i64, may have evicted bool,
@@ -7,7 +7,7 @@
 //! generation  version, end i64, ended i64
 //! entry       base i64, end i64, bytes u64, footer bytes u32, max timestamp i64, last epoch i32, suffix u64
 //! ```
-//! Keeps: each entry begins where the one before it ends, and the first at or below the log start.
+//! Invariant: each entry begins where the previous one ends, and the first begins at or below the log start offset.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,19 +20,20 @@ use crate::object::{Object, Version, read_time, write_time};
 /// A chunk, or a page with the totals of its chunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Entry {
-    /// The first offset that it stands for. Its first batch may begin earlier or later.
+    /// The first offset that the entry covers. Its first batch may begin earlier or later.
     pub base: Offset,
-    /// The offset after its last batch. A tiered partition that has lost records may cut a chunk short.
+    /// The offset after the last batch. If a tiered partition has lost records, this may be lower than the end of the
+    /// stored chunk.
     pub end: Offset,
-    /// Of its batches. A chunk's footer follows them.
+    /// The total size of the batches. A chunk's footer is stored after them.
     pub bytes: u64,
-    /// 0 for a page.
+    /// The size of a chunk's footer, or 0 for a page.
     pub footer_bytes: u32,
     /// The greatest timestamp of its batches.
     pub max_timestamp: Timestamp,
     /// The leader epoch of its last batch.
     pub last_epoch: LeaderEpoch,
-    /// The random end of its key.
+    /// The random suffix of the object's key.
     pub suffix: u64,
 }
 
@@ -63,7 +64,7 @@ impl FromStr for Name {
 }
 
 impl Entry {
-    /// Every chunk has a footer.
+    /// Whether this is a page. Every chunk has a footer, so only a page has a footer size of 0.
     pub(crate) const fn is_page(&self) -> bool {
         self.footer_bytes == 0
     }
@@ -110,32 +111,33 @@ fn check_contiguous<'a>(
     is_valid.then_some(()).ok_or(DecodeError::Invalid { what })
 }
 
-/// A history of the partition that an unclean election or a recreation has ended.
+/// An earlier history of the partition, which was ended by an unclean election or by recreating the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Generation {
-    /// Its last manifest.
+    /// The last manifest of the generation.
     pub manifest: Version,
-    /// That manifest's end.
+    /// The end offset of the generation's last manifest.
     pub end: Offset,
     /// When the next generation began.
     pub ended: Timestamp,
 }
 
-/// What the backup has of a partition.
+/// The contents of one partition's backup.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Manifest {
-    /// It has every record that was committed before this time; 0 until the first backup is whole.
+    /// The manifest has every record that was committed before this time. It is 0 until the first backup is complete.
     pub covered: Timestamp,
-    /// Records below it are deleted.
+    /// The log start offset: records below it are deleted.
     pub log_start: Offset,
-    /// The log's removal offset when the first chunk was read: no chunk has a value that a tombstone below
-    /// it deletes.
+    /// The log's removal offset at the time when the first chunk was read. No chunk contains a value that was deleted
+    /// by a tombstone below this offset.
     pub removal: Offset,
-    /// Whether the replicas may lack records that it has. Its log start is then the one that clients see.
+    /// Whether the replicas may have evicted records that this manifest has. If so, the manifest's log start offset is
+    /// the one that clients see.
     pub may_have_evicted: bool,
-    /// The oldest first.
+    /// The earlier generations, oldest first.
     pub earlier: Vec<Generation>,
-    /// The older chunks.
+    /// The pages, which list the older chunks.
     pub pages: Vec<Entry>,
     /// The newer chunks.
     pub chunks: Vec<Entry>,
@@ -147,14 +149,15 @@ impl Manifest {
         self.pages.iter().chain(&self.chunks)
     }
 
-    /// The offset after its last record.
+    /// The offset after the manifest's last record.
     #[must_use]
     pub fn end(&self) -> Offset {
         let last = self.entries().next_back();
         last.map_or(self.log_start, |last| last.end)
     }
 
-    /// The page that has records on both sides of an offset, which is beyond the log start.
+    /// Returns the page that has records both before `offset` and from `offset` on, ignoring records below the log
+    /// start offset.
     #[must_use]
     pub fn page_around(&self, offset: Offset) -> Option<&Entry> {
         let mut pages = self.pages.iter();
@@ -172,14 +175,14 @@ impl Manifest {
         );
     }
 
-    /// Drops the records below an offset, which is at most its end.
+    /// Drops the records below `offset`, which must not exceed the manifest's end.
     pub fn start_at(&mut self, offset: Offset) {
         self.log_start = self.log_start.max(offset);
         self.pages.retain(|page| page.end > offset);
         self.chunks.retain(|chunk| chunk.end > offset);
     }
 
-    /// Of all its batches.
+    /// The total size of the manifest's batches.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         (self.entries()).fold(0, |sum, entry| sum.saturating_add(entry.bytes))
@@ -224,12 +227,13 @@ impl Object for Manifest {
     }
 }
 
-/// Chunks that have moved out of a manifest, which is written anew in each interval.
+/// A list of chunks that were moved out of the manifest. This keeps the manifest small, which matters because it is
+/// rewritten in each interval.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Page(pub Vec<Entry>);
 
 impl Page {
-    /// Its entry in a manifest; `None` if it is empty.
+    /// Returns the page's entry for a manifest, or `None` if the page is empty.
     #[must_use]
     pub fn entry(&self, suffix: u64) -> Option<Entry> {
         Some(Entry {

@@ -1,11 +1,12 @@
-//! What a node has uploaded. A restore misses none of the objects that it names.
+//! A node's index of the objects that it has uploaded. A restore reads every object that the index names, or reports it
+//! as missing.
 //!
 //! ```text
 //! index      sampled i64, option base version, option catalog version,
 //!            list of (partition of __consumer_offsets i32, version), list of partition
 //! partition  topic id uuid, partition i32, option manifest version, option covered i64
 //! ```
-//! A node writes one in each interval, also when nothing has changed, because the covered times grow.
+//! A node writes an index in each interval, even if nothing has changed, because the covered times advance.
 
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{PartitionId, Timestamp};
@@ -17,11 +18,11 @@ use crate::object::{
 /// A partition that the node leads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IndexedPartition {
-    /// Its topic and number.
+    /// The topic id and partition number.
     pub partition_key: PartitionKey,
-    /// Its newest manifest; `None` if it has never had a record.
+    /// The partition's newest manifest, or `None` if it has never had a record.
     pub manifest: Option<Version>,
-    /// The manifest has every record that was committed before this time. `None` is [`NodeIndex::sampled`].
+    /// The manifest has every record that was committed before this time. `None` stands for [`NodeIndex::sampled`].
     pub covered: Option<Timestamp>,
 }
 
@@ -30,13 +31,14 @@ pub struct IndexedPartition {
 pub struct NodeIndex {
     /// When the node last read the high watermarks of all its partitions.
     pub sampled: Timestamp,
-    /// An earlier index of the node whose `groups` and `partitions` still hold. This one then has none.
+    /// An earlier index of the node whose `groups` and `partitions` are still valid. If it is set, both lists are empty
+    /// in this index.
     pub base: Option<Version>,
     /// The newest catalog, if the node is the controller.
     pub catalog: Option<Version>,
     /// The newest snapshot of each partition of `__consumer_offsets` that the node leads.
     pub groups: Vec<(PartitionId, Version)>,
-    /// Without those whose manifests the node has not read yet.
+    /// The partitions that the node leads, except those whose manifests it has not read yet.
     pub partitions: Vec<IndexedPartition>,
 }
 

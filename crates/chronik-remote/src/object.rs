@@ -3,7 +3,7 @@
 //! ```text
 //! "CHRB" | kind u8 | format version u8 | body | CRC-32C u32 of the key and all bytes before
 //! ```
-//! The key is part of the checksum, so an object under another's name counts as corrupt.
+//! The key is part of the checksum, so an object that is stored under the wrong key counts as corrupt.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +15,8 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 const MAGIC: &[u8; 4] = b"CHRB";
 const FORMAT: u8 = 1;
-/// Records may look like a header too, and each attempt computes a checksum.
+/// How many candidate headers [`find_sealed`] tries. Record data may look like a header too, and each attempt computes
+/// a checksum.
 const HEADERS_TRIED_MAX: usize = 8;
 
 /// A partition of a topic.
@@ -23,7 +24,7 @@ pub type PartitionKey = (TopicId, PartitionId);
 
 /// The body of an object.
 pub trait Object: Sized {
-    /// Distinguishes the bodies.
+    /// The byte in the envelope that identifies the type of the body.
     const KIND: u8;
     /// Appends the body.
     fn write(&self, w: &mut Writer);
@@ -68,7 +69,7 @@ pub(crate) fn unseal<T: Object>(key: &str, bytes: &[u8]) -> Result<T, DecodeErro
     r.end().map(|()| object)
 }
 
-/// The object with which `bytes` end, and its position.
+/// Finds the object at the end of `bytes`, and returns its position and body.
 pub(crate) fn find_sealed<T: Object>(key: &str, bytes: &[u8]) -> Option<(usize, T)> {
     let header = [&MAGIC[..], &[T::KIND, FORMAT]].concat();
     let starts = bytes.windows(header.len()).enumerate().rev();
@@ -76,23 +77,24 @@ pub(crate) fn find_sealed<T: Object>(key: &str, bytes: &[u8]) -> Option<(usize, 
     (starts.take(HEADERS_TRIED_MAX)).find_map(|(at, _)| Some((at, unseal(key, &bytes[at..]).ok()?)))
 }
 
-/// Where the versions of one thing are.
+/// A key prefix that holds the versions of one object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Folder {
-    /// Of the marks of a [`crate::Horizon`].
+    /// The marks of a [`crate::Horizon`].
     Horizon,
-    /// Of [`crate::Catalog`].
+    /// The versions of the [`crate::Catalog`].
     Catalog,
-    /// Of a node's [`crate::NodeIndex`].
+    /// The versions of a node's [`crate::NodeIndex`].
     Node(NodeId),
-    /// Of the [`crate::Snapshot`] of a partition of `__consumer_offsets`.
+    /// The versions of the [`crate::Snapshot`] of one partition of `__consumer_offsets`.
     Groups(PartitionId),
-    /// Of a partition's [`crate::Manifest`].
+    /// The versions of a partition's [`crate::Manifest`].
     Manifests(PartitionKey),
 }
 
 impl Folder {
-    /// Where its versions have their second copies, if the restore of every topic reads them.
+    /// The prefix for the second copies of this folder's versions. Only folders that every restore depends on have
+    /// second copies.
     pub(crate) fn of_copies(self) -> Option<String> {
         match self {
             Self::Catalog => Some("catalog-copy".to_owned()),
@@ -120,16 +122,16 @@ impl fmt::Display for Folder {
 pub struct Version {
     /// The writer's leader epoch; 0 for a catalog, a node's index and a mark.
     pub epoch: u32,
-    /// One more than that of the greatest version that the writer knew.
+    /// One more than the sequence of the highest version that the writer knew.
     pub sequence: u64,
     /// When it was written, by the writer's clock.
     pub time: Timestamp,
-    /// Random, so that a late write replaces nothing.
+    /// A random value, so that a delayed write never overwrites another object.
     pub suffix: u64,
 }
 
 impl Version {
-    /// A version that is greater than `previous`, unless that has a later epoch.
+    /// Returns a version that is higher than `previous`, unless `previous` has a later epoch.
     #[must_use]
     pub fn after(previous: Option<Self>, epoch: u32, time: Timestamp, suffix: u64) -> Self {
         Self {

@@ -19,7 +19,7 @@ pub struct Position {
     pub partition_key: PartitionKey,
     /// The next offset to read.
     pub offset: Offset,
-    /// The consumer's own text.
+    /// The metadata string that the consumer committed with the offset.
     pub metadata: String,
 }
 
@@ -30,16 +30,16 @@ pub struct GroupOffsets {
     pub name: String,
     /// As in ListGroups: `classic`, `consumer`, `share` or `streams`.
     pub group_type: String,
-    /// At least one.
+    /// The group's offsets. There is at least one.
     pub positions: Vec<Position>,
 }
 
-/// Written whenever the offsets have changed in an interval.
+/// A snapshot of the groups' offsets. It is written in each interval in which they have changed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Snapshot {
-    /// Lets a restore notice that the snapshot that it needs is missing.
+    /// The version of the previous snapshot, so that a restore can detect that a snapshot it needs is missing.
     pub previous: Option<Version>,
-    /// By name.
+    /// The groups, sorted by name.
     pub groups: Vec<GroupOffsets>,
 }
 

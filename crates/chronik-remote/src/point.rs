@@ -1,7 +1,7 @@
 //! Chooses the objects that a restore reads.
 //!
-//! Keeps: an object that a node's index or a later snapshot names is read or reported, never passed over in silence.
-//! The indexes are read before any listing, so a cluster may go on writing meanwhile.
+//! Invariant: an object that a node's index or a later snapshot names is either read or reported, never silently
+//! skipped. The indexes are read before any listing, so the cluster may continue writing during a restore.
 
 mod groups;
 
@@ -19,31 +19,33 @@ use crate::manifest::{Generation, Manifest};
 use crate::node_index::NodeIndex;
 use crate::object::{Folder, Object, PartitionKey, Version};
 
-/// A deletion is noticed within an interval, in which a node writes few indexes.
+/// How many indexes before a topic's deletion time are searched for the topic. A deletion is noticed within an
+/// interval, during which a node writes only a few indexes.
 const INDEXES_BEFORE_DELETION: usize = 4;
 
 /// Which of a partition's manifests to restore; by default the newest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Choice {
-    /// Ignores those that were written later.
+    /// Ignores manifests that were written after this time.
     pub until: Option<Timestamp>,
-    /// Ignores those with another fingerprint. A manifest can land after one with a later time.
+    /// Ignores manifests with a different fingerprint. The time alone is not enough, because a manifest can reach the
+    /// store after one with a later time.
     pub fingerprint: Option<Fingerprint>,
-    /// Counted from 1. A partition with fewer generations gives its newest.
+    /// The generation to restore, counted from 1. For a partition with fewer generations, the newest is restored.
     pub generation: Option<usize>,
 }
 
-/// A few bits that tell a manifest from those just after it.
+/// A few bits that distinguish a manifest from the manifests written shortly after it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fingerprint {
-    /// At most 8.
+    /// The number of bits, at most 8.
     pub bits: u32,
-    /// Has that many bits.
+    /// The fingerprint, in the lowest `bits` bits.
     pub value: u8,
 }
 
 impl Fingerprint {
-    /// `None` stands for a partition without a manifest.
+    /// Computes the fingerprint of a version. `None` stands for a partition without a manifest.
     #[must_use]
     pub fn of(version: Option<Version>, bits: u32) -> Self {
         let number = version.map_or(0, |version| version.sequence.wrapping_add(1));
@@ -61,49 +63,50 @@ impl Choice {
     }
 }
 
-/// What a restore brings back of a partition.
+/// The state to which a partition is restored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PartitionPoint {
-    /// The newest version within the [`Choice`], also if it is damaged; `None` for a partition without records.
+    /// The newest version that matches the [`Choice`], even if it is damaged. `None` for a partition without records.
     pub newest: Option<Version>,
-    /// When its oldest manifest was written.
+    /// When the partition's oldest manifest was written.
     pub first_upload: Option<Timestamp>,
-    /// The generations before that of `newest`.
+    /// The generations before the one that `newest` belongs to.
     pub earlier: Vec<Generation>,
-    /// That of the chosen generation, with the latest covered time that is known for it.
+    /// The manifest of the chosen generation, with the latest covered time that is known for it.
     pub manifest: Manifest,
-    /// False if no node has ever reported the partition, so that it may have had records.
+    /// False if no node has ever reported the partition, in which case it is unknown whether it had records.
     pub is_known: bool,
-    /// The manifests that were passed over for an older one, or for none.
+    /// The damaged manifests that were skipped. An older manifest is used instead, if there is one.
     pub damaged: Vec<ArchiveError>,
-    /// Whether the chunks of those were looked for by their names.
+    /// Whether the chunks of the damaged manifests were searched for by their names.
     pub is_extended: bool,
-    /// Whether some were found, and none is known to be lost.
+    /// Whether the search by name found chunks, and no chunk is known to be lost.
     pub is_salvaged: bool,
 }
 
 /// A cluster's backup, as of its newest catalog or of a time.
 #[derive(Debug)]
 pub struct Backup {
-    /// Its objects.
+    /// The access to the backup's objects.
     pub archive: Archive,
-    /// Its topics, and the metadata image.
+    /// The backup's topics and metadata image.
     pub catalog: Catalog,
     /// When the newest index or catalog was written.
     pub written: Timestamp,
-    /// Objects that were written later do not count.
+    /// Objects that were written after this time are ignored.
     pub at: Option<Timestamp>,
-    /// Earlier times, and the topics that were deleted earlier, cannot be restored.
+    /// The start of the restore window. Earlier times, and topics that were deleted earlier, cannot be restored.
     pub horizon: Timestamp,
-    /// Applies to all objects.
+    /// How a damaged object of any kind is handled.
     pub on_damage: OnDamage,
-    /// The indexes that were passed over for older ones.
+    /// The damaged indexes that were skipped in favour of older ones.
     pub damaged_indexes: Vec<ArchiveError>,
-    /// The catalogs that were passed over. The topics that `catalog` would lack are in it under their ids.
+    /// The damaged catalogs that were skipped. Topics that are missing from `catalog` as a result are added to it, with
+    /// their ids as names.
     pub damaged_catalogs: Vec<ArchiveError>,
     catalogs: Vec<Version>,
     indexes: BTreeMap<NodeId, BTreeSet<Version>>,
-    /// The manifests that nodes name, each with its covered time.
+    /// The manifests that the nodes' indexes name, each with its covered time.
     manifests: BTreeMap<PartitionKey, Vec<(Option<Version>, Timestamp)>>,
     snapshots: BTreeMap<PartitionId, Version>,
 }
@@ -111,13 +114,13 @@ pub struct Backup {
 /// The indexes of a node.
 struct Indexes {
     versions: BTreeSet<Version>,
-    /// The newest that is intact.
+    /// The newest intact index.
     newest: Option<NodeIndex>,
     damaged: Vec<ArchiveError>,
 }
 
 impl Backup {
-    /// Reads each node's newest index, and the newest catalog. `None` if there is no catalog, or `at` is
+    /// Reads each node's newest index, and the newest catalog. Returns `None` if there is no catalog, or if `at` is
     /// before the horizon.
     pub async fn open(
         archive: Archive,
@@ -176,7 +179,7 @@ impl Backup {
         Ok(versions)
     }
 
-    /// The greatest of these versions that can be read.
+    /// Reads the highest of these versions that is intact.
     async fn newest_intact<T: Object>(
         &self,
         folder: Folder,
@@ -220,7 +223,7 @@ impl Backup {
         while let Some(version) = untried.pop_last().filter(|_| newest.is_none()) {
             let read = self.read_index(node, version).await;
             let read = read.map_err(|(version, error)| {
-                // The indexes after a base all name it.
+                // If the base is damaged, all later indexes are skipped too, because they all refer to it.
                 untried.retain(|other| *other < version);
                 error
             });
@@ -233,7 +236,7 @@ impl Backup {
         })
     }
 
-    /// An index with the lists of its base. An error comes with the version that has it.
+    /// Reads an index, and fills in the lists from its base. An error is returned with the version that caused it.
     async fn read_index(
         &self,
         node: NodeId,
@@ -251,7 +254,7 @@ impl Backup {
         Ok(index)
     }
 
-    /// Notes the objects that an index names.
+    /// Records the objects that an index names.
     fn note(&mut self, index: NodeIndex) {
         for partition in &index.partitions {
             let covered = partition.covered.unwrap_or(index.sampled);
@@ -264,7 +267,7 @@ impl Backup {
         }
     }
 
-    /// For each topic, when the oldest catalog that has it was written.
+    /// For each topic, returns the time of the oldest catalog that contains it.
     pub async fn first_cataloged(
         &self,
         topics: &[CatalogTopic],
@@ -272,7 +275,8 @@ impl Backup {
         let mut known = BTreeMap::<usize, BTreeSet<TopicId>>::new();
         let mut times = Vec::new();
         for topic in topics {
-            // The newest has it, and most topics are in the oldest.
+            // A binary search. The newest catalog has the topic. The oldest is tried first, because most topics are in
+            // it.
             let mut low = 0;
             let mut high = self.catalogs.len() - 1;
             while low < high {
@@ -302,7 +306,8 @@ impl Backup {
         (self.catalog.nodes.iter().copied()).filter(|node| !self.indexes.contains_key(node))
     }
 
-    /// Reads the last indexes that had the deleted ones of these topics. Call it before [`Self::partition`].
+    /// For each deleted topic among `topics`, reads the last indexes from before its deletion. Call this before
+    /// [`Self::partition`].
     pub async fn recall(&mut self, topics: &[CatalogTopic]) -> Result<(), ArchiveError> {
         let mut wanted = BTreeMap::<(NodeId, Version), BTreeSet<TopicId>>::new();
         for (id, deleted) in topics
@@ -341,7 +346,8 @@ impl Backup {
         Ok(())
     }
 
-    /// Reads the indexes that were the newest at a time. Only they name a manifest that was missing then.
+    /// Reads the indexes that were the newest at `time`. If a manifest from that time is missing, only these indexes
+    /// name it.
     pub async fn recall_time(&mut self, time: Timestamp) -> Result<(), ArchiveError> {
         let backup = &*self;
         let reads = self.indexes.iter().filter_map(|(node, versions)| {
@@ -386,7 +392,8 @@ impl Backup {
         let generation = (choice.generation).and_then(|number| earlier.get(number.checked_sub(1)?));
         let is_known = newest.is_some() || !named.is_empty();
         let is_lost = !damaged.is_empty() || (!is_known && self.on_damage == OnDamage::Skip);
-        // The name of a chunk does not say when it was uploaded.
+        // Chunks are only searched for by name when restoring the latest state, because a name does not say when the
+        // chunk was uploaded.
         let is_extended = is_lost && self.at.is_none() && generation.is_none();
         let is_salvaged = is_extended && self.archive.extend(partition_key, &mut manifest).await?;
         if let Some(generation) = generation {

@@ -1,7 +1,7 @@
-//! The partitions whose evicted records cannot be read, for the status. No I/O.
+//! Tracks the partitions whose evicted records cannot be read, for the status report. No I/O.
 //!
-//! Keeps: a problem lasts as long as its cause. It ends with the first read that succeeds in its place, and the node
-//! repeats that read itself, because the client may have given up.
+//! Invariant: a problem is reported for as long as its cause exists. It ends when a retry of the failed read succeeds.
+//! The node retries the read itself, because the client may have given up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,20 +13,20 @@ use crate::object::PartitionKey;
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(4);
-/// Each check of a damaged part downloads it.
+/// The longest pause between checks of damaged records. It is long, because each check downloads them.
 const DAMAGE_PAUSE_MAX: Duration = Duration::from_secs(60);
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 
 /// A read of evicted records that has failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReadProblem {
-    /// Where it began.
+    /// The offset at which the read began.
     pub offset: Offset,
-    /// How much it read.
+    /// The size of the read in bytes.
     pub bytes: u64,
     /// Whether an object is missing or corrupt, so that other offsets may well be readable.
     pub is_damage: bool,
-    /// For the operator.
+    /// The description for the operator.
     pub text: String,
 }
 
@@ -37,7 +37,7 @@ struct Noted {
     is_checking: bool,
 }
 
-/// One problem for each partition.
+/// The current read problems, at most one per partition.
 #[derive(Debug, Default)]
 pub struct ReadProblems {
     problems: BTreeMap<PartitionKey, Noted>,
@@ -45,7 +45,7 @@ pub struct ReadProblems {
 }
 
 impl ReadProblems {
-    /// Returns whether the problem should be logged.
+    /// Records a problem. Returns whether it should be logged.
     pub fn note(
         &mut self,
         now: Instant,
@@ -54,7 +54,7 @@ impl ReadProblems {
     ) -> bool {
         let is_new = self.problems.is_empty();
         match self.problems.get_mut(&partition_key) {
-            // Damage outlasts an outage.
+            // An outage does not replace known damage, because the damage remains after the outage.
             Some(known) if known.problem.is_damage && !problem.is_damage => {}
             Some(known) if known.problem.is_damage == problem.is_damage => known.problem = problem,
             _ => {
@@ -79,7 +79,8 @@ impl ReadProblems {
         is_logged
     }
 
-    /// A read of these offsets has succeeded. The other problems of an outage are checked again at once.
+    /// Records a successful read of these offsets. If that ends an outage, the other partitions with an outage are
+    /// checked again at once.
     pub fn on_read(
         &mut self,
         partition_key: PartitionKey,
@@ -103,7 +104,7 @@ impl ReadProblems {
         }
     }
 
-    /// Drops the problems whose records no client can ask this node for.
+    /// Drops the problems whose records clients can no longer request from this node.
     pub fn retain(&mut self, is_evicted: impl Fn(PartitionKey, Offset) -> bool) {
         (self.problems)
             .retain(|partition_key, noted| is_evicted(*partition_key, noted.problem.offset));
@@ -121,7 +122,7 @@ impl ReadProblems {
         due
     }
 
-    /// The repeated read of `checked` has ended.
+    /// Records the result of retrying the read of `checked`.
     pub fn on_checked(
         &mut self,
         now: Instant,
@@ -141,13 +142,13 @@ impl ReadProblems {
         }
     }
 
-    /// Whether the partition has one.
+    /// Whether the partition has a read problem.
     #[must_use]
     pub fn has(&self, partition_key: PartitionKey) -> bool {
         self.problems.contains_key(&partition_key)
     }
 
-    /// The text of one problem, and the number of all.
+    /// Returns the description of one problem, and the total number of problems.
     #[must_use]
     pub fn first(&self) -> Option<(&str, usize)> {
         let first = self.problems.values().next()?;

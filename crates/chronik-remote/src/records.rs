@@ -1,7 +1,7 @@
 //! Reads the batches of a manifest in their order, for a restore or a check.
 //!
-//! Keeps: each offset up to the manifest's end is returned or reported as lost. A damaged block costs only its own
-//! batches, and a damaged footer those of its chunk.
+//! Invariant: each offset up to the manifest's end is either returned or reported as lost. A damaged block loses only
+//! its own batches, and a damaged footer loses the batches of its chunk.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -23,13 +23,14 @@ const PAGES_AHEAD: usize = 8;
 /// The next part of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Piece {
-    /// Whole batches, checked. The first ones may end before the offset that was asked for, or repeat earlier ones.
+    /// Whole batches with verified checksums. The first batches may end before the requested offset, or repeat batches
+    /// that were already returned.
     Batches(Bytes),
-    /// Only with [`OnDamage::Skip`].
+    /// Records that are lost with a damaged object. This occurs only with [`OnDamage::Skip`].
     Damaged(Damage),
 }
 
-/// What a stage of the reading passes on.
+/// The output of one stage of the read pipeline.
 enum Item<T> {
     Intact(T),
     Damaged(Damage),
@@ -39,9 +40,9 @@ enum Item<T> {
 /// How to read a partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading {
-    /// Reading begins with the block that has this offset, or the log start.
+    /// Reading begins at the block that contains this offset, or the log start offset if that is higher.
     pub from: Offset,
-    /// So many footers, and as many parts of about 1 MiB, are read ahead.
+    /// How many footers, and how many spans of about 1 MiB, are read ahead.
     pub ahead: usize,
     /// See [`OnDamage`].
     pub on_damage: OnDamage,
@@ -81,7 +82,8 @@ impl Archive {
         results.boxed()
     }
 
-    /// The chunks of a manifest that the store does not list, and its damaged pages. Reads no records.
+    /// Returns the chunks of a manifest that are missing from the store's listing, and the manifest's damaged pages.
+    /// Reads no records.
     pub async fn missing_chunks(
         &self,
         partition_key: PartitionKey,
@@ -118,7 +120,8 @@ impl Archive {
         Ok(missing)
     }
 
-    /// Chunks that were found by their names may leave gaps.
+    /// Streams the chunks of a manifest in offset order. Chunks that were found by their names may leave gaps, which
+    /// are reported as damage.
     fn list_chunks<'a>(
         &'a self,
         partition_key: PartitionKey,
@@ -166,7 +169,8 @@ impl Archive {
             Ok(chunks) => return chunks.0.into_iter().map(Item::Intact).collect(),
             Err(error) => error,
         };
-        // Another generation has other records at the same offsets.
+        // Chunks are not searched for by name if there are earlier generations, because those have different records at
+        // the same offsets.
         if reading.on_damage.admit(error.clone()).is_err() || !manifest.earlier.is_empty() {
             return vec![reading.lose(error, first, page.end)];
         }
@@ -203,8 +207,8 @@ impl Archive {
         }
     }
 
-    /// The first batch with a record of this time or later, or without timestamps; or else the manifest's end. A
-    /// damaged object counts as having one.
+    /// Returns the offset of the first batch that has a record at or after `time`, or that has no timestamps. If there
+    /// is none, returns the manifest's end. A damaged object is assumed to contain such a batch.
     pub async fn first_since(
         &self,
         partition_key: PartitionKey,

@@ -1,4 +1,4 @@
-//! When a node's rounds begin, and when it writes its index. No I/O.
+//! Decides when a node's backup rounds begin, and when it writes its index. No I/O.
 //!
 //! ```text
 //! round:  read the group offsets ─ margin ─ sample the high watermarks ─ chunks, manifests ─ the node's index
@@ -6,7 +6,7 @@
 //! All nodes begin a round when the wall clock reaches a multiple of the interval. So the offsets of a round are
 //! older than the records of every node, unless the clocks differ by more than the margin.
 //!
-//! Keeps: the index waits for the uploads of its round only for a limited time.
+//! Invariant: the index waits for the uploads of its round only for a limited time.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ use crate::backoff::Backoff;
 
 const LINGER: std::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(30);
 
-/// A round whose high watermarks are sampled.
+/// A round that has sampled its high watermarks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Round {
-    /// Before the group offsets were read.
+    /// The time just before the group offsets were read.
     pub began: Timestamp,
-    /// Before the high watermarks were read.
+    /// The time just before the high watermarks were read.
     pub sampled: Timestamp,
 }
 
@@ -31,7 +31,7 @@ pub struct Rounds {
     interval: Duration,
     number: Option<u64>,
     newest: Option<Round>,
-    /// The oldest round that the index has not been written for, and since when the index is due.
+    /// The oldest round that still needs an index, and the time since which that index has been due.
     awaited: Option<(Round, Instant)>,
     /// The round of the index that is being written.
     writing: Option<Round>,
@@ -40,7 +40,7 @@ pub struct Rounds {
 }
 
 impl Rounds {
-    /// The first round begins at once.
+    /// Creates the schedule. The first round begins immediately.
     #[must_use]
     pub fn new(interval: Duration) -> Self {
         Self {
@@ -74,25 +74,25 @@ impl Rounds {
         std::mem::replace(&mut self.number, number) != number
     }
 
-    /// Another round begins at once: on request, or because the store was replaced.
+    /// Makes another round begin immediately, either on request or because the store was replaced.
     pub const fn restart(&mut self) {
         self.number = None;
     }
 
-    /// The round that has begun has sampled its high watermarks.
+    /// Records that the current round has sampled its high watermarks.
     pub fn on_sampled(&mut self, now: Instant, round: Round) {
         self.newest = Some(round);
         self.on_changed(now);
     }
 
-    /// Something that the index names has changed.
+    /// Records that the contents of the index have changed, so that a new index is due.
     pub fn on_changed(&mut self, now: Instant) {
         if self.awaited.is_none() {
             self.awaited = self.newest.map(|round| (round, now));
         }
     }
 
-    /// The round that the next index should have, if one is due.
+    /// The round that the next index should cover, if an index is due.
     #[must_use]
     pub fn awaited(&self) -> Option<Round> {
         self.awaited.map(|(round, _)| round)
@@ -115,7 +115,7 @@ impl Rounds {
         Some(newest.sampled)
     }
 
-    /// The write of the index has ended.
+    /// Records the result of writing the index.
     pub fn on_index_written(&mut self, now: Instant, result: Result<(), impl ToString>) {
         let round = self.writing.take();
         assert!(round.is_some(), "no index was begun");

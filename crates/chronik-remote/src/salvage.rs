@@ -1,9 +1,10 @@
 //! Finds chunks by their names, where the manifest or the page that lists them is damaged.
 //!
-//! Every chunk has only committed records, so any that begins where the one before it ends will do. Each is read whole,
-//! because a listing has no sizes. Keeps: the leader epochs of the result never fall.
+//! Chunks contain only committed records, so any chunk that begins where the previous one ends can be used. Each chunk
+//! is read whole, because a listing has no sizes. Invariant: the leader epochs in the result never decrease.
 //!
-//! Absent: if the damaged manifest is the first after a loss of records, the chunks of two generations can be joined.
+//! Absent: protection against joining the chunks of two generations, which can happen if the damaged manifest is the
+//! first after a loss of records.
 
 use std::ops::Range;
 
@@ -29,7 +30,8 @@ fn unreadable(name: Name, end: Offset, last_epoch: LeaderEpoch) -> Entry {
     }
 }
 
-/// `next` is the base of the following name, which stands for the end if the last block is corrupt.
+/// Reconstructs a chunk's entry from its contents. `next` is the base offset of the following chunk, which is used as
+/// the end if the last block is corrupt.
 fn entry_of(key: &str, name: Name, object: &[u8], next: Option<Offset>) -> Option<Entry> {
     let (bytes, footer) = find_sealed::<Footer>(key, object)?;
     let last = footer.blocks.last()?;
@@ -58,7 +60,7 @@ fn entry_of(key: &str, name: Name, object: &[u8], next: Option<Offset>) -> Optio
 }
 
 impl Archive {
-    /// Stands for a chunk of which only the first offset is known.
+    /// The error for a missing chunk of which only the first offset is known.
     pub(crate) fn missing_chunk(&self, partition_key: PartitionKey, base: Offset) -> ArchiveError {
         let cluster = self.cluster();
         let prefix = prefix_of(partition_key, CHUNKS);
@@ -66,7 +68,7 @@ impl Archive {
         self.error(&key, Cause::Missing)
     }
 
-    /// Chunks with these offsets, which follow `previous`. They may overlap, and leave gaps.
+    /// Finds the chunks that cover `offsets` and follow `previous`. They may overlap or leave gaps.
     pub(crate) async fn find_by_name(
         &self,
         partition_key: PartitionKey,
@@ -82,7 +84,8 @@ impl Archive {
             .first()
             .filter(|chunk| chunk.base.max(position) < offsets.end)
         {
-            // The greatest base up to the position, or else the first beyond a gap.
+            // The candidates are the chunks with the highest base offset up to `position`, or else the first chunks
+            // after a gap.
             let reached = rest.partition_point(|chunk| chunk.base <= position.max(first.base));
             let (before, later) = rest.split_at(reached);
             let same = before.partition_point(|chunk| chunk.base < before[reached - 1].base);
@@ -129,7 +132,7 @@ impl Archive {
         Ok(object.and_then(|object| entry_of(&key, name, &object, next)))
     }
 
-    /// Adds the chunks that were uploaded after a manifest. Returns whether there are some, and they leave no gap.
+    /// Adds the chunks that were uploaded after a manifest. Returns true if at least one was found and there is no gap.
     pub(crate) async fn extend(
         &self,
         partition_key: PartitionKey,
@@ -150,7 +153,7 @@ impl Archive {
         Ok(is_whole)
     }
 
-    /// As [`Self::chunk_at`], but also past a damaged page.
+    /// As [`Self::chunk_at`], but searches by name if the page is damaged.
     pub async fn find_chunk_at(
         &self,
         partition_key: PartitionKey,

@@ -1,8 +1,8 @@
 //! Finds and deletes the objects that no restore within the window reads.
 //!
-//! Keeps: an object goes before those that it names, so an interrupted sweep leaves every manifest whole. Names that
-//! do not parse are never deleted. A partition's sweep takes 17 bytes for each chunk, and a few manifests.
-//! Absent: which node may delete a partition's objects, and when (`schedule`).
+//! Invariants: an object is deleted before the objects that it names, so an interrupted sweep leaves every manifest
+//! complete. Names that do not parse are never deleted. Sweeping a partition needs 17 bytes of memory per chunk, plus a
+//! few manifests. Absent: the decision which node may delete a partition's objects, and when (see `schedule`).
 
 pub(crate) mod schedule;
 
@@ -24,18 +24,20 @@ use crate::node_index::NodeIndex;
 use crate::object::{Folder, PartitionKey, Version};
 use crate::upload::Claim;
 
-/// A restore reads the offsets of a round or two before its time.
+/// How many extra offset snapshots are kept before the horizon, because a restore reads the offsets from a round or two
+/// before its time.
 const SNAPSHOTS_BEFORE_HORIZON: usize = 2;
-/// The manifests of one partition that are read side by side, and how many pages they name together at most.
+/// How many manifests of one partition are read concurrently. The next constant limits the total number of pages that
+/// they name.
 const MANIFESTS_AT_ONCE: std::ops::RangeInclusive<usize> = 2..=16;
 const MANIFEST_PAGES_AT_ONCE: usize = 32 << 10;
-/// Their chunks take 256 KiB in a listing.
+/// A partition with more pages than this is large. The chunks of this many pages take 256 KiB in a listing.
 const LARGE_PAGES: usize = 256;
 const FOLDERS_AT_ONCE: usize = 8;
-/// The chunks that a manifest has and the listing lacks are looked for, up to this many.
+/// The maximum number of chunks that are checked individually because a manifest names them but the listing lacks them.
 const UNLISTED_MAX: usize = 256;
 
-/// The pages that a partition has in the store. They tell how long its list of chunks is.
+/// The pages that a partition has in the store. Their number predicts the size of the chunk listing.
 #[derive(Debug)]
 pub struct PageListing {
     partition_key: PartitionKey,
@@ -43,7 +45,8 @@ pub struct PageListing {
 }
 
 impl PageListing {
-    /// Whether its chunks take so much memory that only one such partition should be listed at a time.
+    /// Whether the partition's chunk listing takes so much memory that only one such partition should be listed at a
+    /// time.
     #[must_use]
     pub const fn is_large(&self) -> bool {
         self.pages.len() > LARGE_PAGES
@@ -56,11 +59,11 @@ pub struct Listing {
     partition_key: PartitionKey,
     pages: Vec<Name>,
     chunks: Vec<Name>,
-    /// The chunks below this offset cannot be uploaded again.
+    /// The records below this offset have been evicted, so their chunks cannot be uploaded again.
     pub evicted_end: Offset,
 }
 
-/// The objects of a partition that can go.
+/// The objects of a partition that can be deleted.
 #[derive(Debug, Default)]
 pub struct Garbage {
     manifests: Vec<Version>,
@@ -69,7 +72,7 @@ pub struct Garbage {
 }
 
 impl Garbage {
-    /// Whether there are none.
+    /// Whether there is nothing to delete.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.manifests.is_empty() && self.pages.is_empty() && self.chunks.is_empty()
@@ -79,11 +82,11 @@ impl Garbage {
 /// What a sweep has found in a partition.
 #[derive(Debug, Default)]
 pub struct PartitionSweep {
-    /// For [`Sweep::delete`].
+    /// The objects to pass to [`Sweep::delete`].
     pub garbage: Garbage,
-    /// The greatest manifest.
+    /// The highest manifest version.
     pub newest: Option<Version>,
-    /// The first chunk or page of that manifest that is missing or corrupt. There is no garbage then.
+    /// The first missing or corrupt chunk or page of the newest manifest. If there is one, `garbage` is empty.
     pub damage: Option<Entry>,
     /// The first offset of an evicted chunk that is missing.
     pub lost: Option<Offset>,
@@ -93,14 +96,15 @@ pub struct PartitionSweep {
     pub is_partial: bool,
 }
 
-/// What manifests name.
+/// The chunks and pages that are reachable from the manifests read so far.
 struct Reach<'a> {
     listing: &'a Listing,
-    /// For each chunk of the listing.
+    /// For each chunk of the listing, whether a manifest names it.
     is_named: Vec<bool>,
-    /// Each with the least log start of the manifests that have it.
+    /// The named pages, each with the lowest log start offset of the manifests that name it.
     pages: BTreeMap<Name, (Entry, Offset)>,
-    /// The first chunks of the newest manifest that the listing lacks: evicted ones, and others.
+    /// The first chunks of the newest manifest that the listing lacks. Index 0 has the evicted chunks, and index 1 the
+    /// others.
     unlisted: [Vec<Entry>; 2],
 }
 
@@ -114,7 +118,7 @@ impl<'a> Reach<'a> {
         }
     }
 
-    /// Returns whether the listing has it.
+    /// Marks a chunk as named. Returns whether it is in the listing.
     fn add_chunk(&mut self, chunk: &Entry) -> bool {
         let found = self.listing.chunks.binary_search(&chunk.name());
         found.map(|at| self.is_named[at] = true).is_ok()
@@ -139,7 +143,7 @@ impl<'a> Reach<'a> {
     }
 }
 
-/// Deletes by one horizon.
+/// Deletes the objects that have expired at one horizon.
 #[derive(Debug)]
 pub struct Sweep {
     archive: Archive,
@@ -147,14 +151,15 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// The caller has stored the horizon with [`Archive::mark`], unless the store refuses that.
+    /// Creates a sweep. The caller must first store the horizon with [`Archive::mark`], unless the store rejects that
+    /// write.
     #[must_use]
     pub fn after_mark(archive: &Archive, horizon: Horizon) -> Self {
         let archive = archive.clone();
         Self { archive, horizon }
     }
 
-    /// Deletes objects side by side.
+    /// Deletes objects concurrently.
     async fn delete_all<T: Display>(
         &self,
         prefix: &str,
@@ -185,7 +190,7 @@ impl Sweep {
             .await
     }
 
-    /// The first step of a partition's sweep or deletion.
+    /// Lists a partition's pages, which is the first step of sweeping or deleting it.
     pub async fn list_pages(
         &self,
         partition_key: PartitionKey,
@@ -197,7 +202,7 @@ impl Sweep {
         })
     }
 
-    /// Only these objects can be garbage, so later uploads are safe.
+    /// Lists a partition's chunks. Only listed objects can become garbage, so later uploads are safe.
     pub async fn list(&self, pages: PageListing) -> Result<Listing, ArchiveError> {
         let PageListing {
             partition_key,
@@ -212,7 +217,8 @@ impl Sweep {
         })
     }
 
-    /// Compares a listing with the manifests of the window. Changes nothing. The claim is from after the listing.
+    /// Compares a listing with the manifests of the restore window, without changing anything. `claim` must have been
+    /// taken after the listing.
     pub async fn examine(
         &self,
         mut listing: Listing,
@@ -260,7 +266,8 @@ impl Sweep {
         Ok(found)
     }
 
-    /// Leaves only the garbage that an expired manifest names. A late manifest of an earlier leader may name the rest.
+    /// Reduces the garbage to the objects that an expired manifest names. The other objects are spared, because a
+    /// delayed manifest of an earlier leader may still name them.
     pub async fn spare_unnamed(
         &self,
         partition_key: PartitionKey,
@@ -286,7 +293,7 @@ impl Sweep {
         Ok(())
     }
 
-    /// Adds what the kept manifests and their generations name. Returns the newest.
+    /// Marks the objects that the kept manifests and their earlier generations name. Returns the newest manifest.
     async fn read_manifests(
         &self,
         reach: &mut Reach<'_>,
@@ -313,7 +320,8 @@ impl Sweep {
         Ok(newest)
     }
 
-    /// Adds the chunks of the pages. Returns a page of the newest manifest that is missing or corrupt.
+    /// Reads the named pages and marks their chunks. Returns a page of the newest manifest that is missing or corrupt,
+    /// if there is one.
     async fn read_pages(
         &self,
         reach: &mut Reach<'_>,
@@ -358,7 +366,8 @@ impl Sweep {
         Ok(None)
     }
 
-    /// A chunk that the listing lacks may be newer than the listing.
+    /// Returns the first of these chunks that does not exist. Each is checked individually, because it may have been
+    /// uploaded after the listing.
     async fn first_missing(
         &self,
         partition_key: PartitionKey,
@@ -377,7 +386,7 @@ impl Sweep {
         Ok(None)
     }
 
-    /// Removes what interrupted writes have left of a partition, and with `is_final` its directories.
+    /// Removes the leftovers of a partition's interrupted writes. With `is_final`, also removes its directories.
     pub async fn clean(
         &self,
         partition_key: PartitionKey,
@@ -397,10 +406,11 @@ impl Sweep {
         let horizon = self.horizon;
         let is_wrong = |version: &Version| self.horizon.is_in_future(version.time);
         if marks.iter().any(is_wrong) {
-            // A sweep with a wrong clock has kept only what was then the newest.
+            // A sweep whose clock was ahead has kept only the versions that were the newest then, so the horizon is set
+            // to the present.
             self.archive.mark(horizon.now, suffix).await?;
         }
-        // The latest stays also if the store has refused the mark of this horizon.
+        // The latest mark is kept, even if it is older because the store rejected the mark of this horizon.
         let latest = marks
             .iter()
             .filter(|version| !is_wrong(version))
@@ -433,7 +443,8 @@ impl Sweep {
         let kept = expired.split_off(&floor);
         match folder {
             Folder::Node(_) if !BrokenVariant::SweepIgnoresIndexBase.is_active() => {
-                // The first may be a late write of an earlier process, which the others do not follow.
+                // The bases of the kept indexes must stay. The first kept index may be a delayed write of an earlier
+                // process, with a different base than the others, so the second and the last are read too.
                 for version in kept.iter().take(2).chain(kept.last()) {
                     let index: NodeIndex = self.archive.get(folder, *version).await?;
                     expired.retain(|version| Some(*version) != index.base);
@@ -466,7 +477,8 @@ impl Sweep {
         Ok(catalog.topics.iter().map(|topic| topic.id).collect())
     }
 
-    /// Deletes all objects of a partition of an expired topic. Its topic's directory goes with the last.
+    /// Deletes all objects of one partition of an expired topic. The topic's directory is removed together with its
+    /// last partition.
     pub async fn delete_partition(&self, pages: PageListing) -> Result<(), ArchiveError> {
         let partition_key = pages.partition_key;
         let (folder, (topic, partition)) = (Folder::Manifests(partition_key), partition_key);

@@ -1,4 +1,4 @@
-//! The stored formats, and which objects a restore reads or reports.
+//! Tests the stored formats, and which objects a restore reads or reports.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ pub(crate) fn group(name: &str, offset: i64) -> GroupOffsets {
     }
 }
 
-/// The sample is never rewritten: every later release must read it.
+/// Checks an object against its stored sample. The sample is never rewritten, because every later release must read it.
 #[track_caller]
 fn assert_stored<T: Object + PartialEq + std::fmt::Debug>(name: &str, object: &T) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("samples/format-1");
@@ -220,7 +220,7 @@ async fn a_chunk_is_read_from_any_offset_and_each_block_is_checked() {
     let topic = PARTITION.0;
     let key = format!("{cluster}/topics/{topic}/2/chunks/{}", entry.name());
     let mut stored = std::fs::read(dir.path().join(&key)).unwrap();
-    // A base offset, which the batch's own CRC does not cover.
+    // Corrupts a base offset, which the batch's own CRC does not cover.
     stored[7] ^= 1;
     std::fs::write(dir.path().join(&key), stored).unwrap();
     let error = read(0).await.unwrap_err().to_string();
@@ -304,7 +304,7 @@ async fn a_merged_chunk_has_each_abort_once_and_none_beyond_a_cut() {
         chunk.push(batches(base, words), footer.iter().copied());
         archive.put_chunk(PARTITION, chunk).await.unwrap()
     };
-    // The second leader's log began at offset 1, and the third has lost the records from offset 5 on.
+    // The second leader's log began at offset 1, and the third leader has lost the records from offset 5 on.
     let first = put(0, "1", &[aborted(1, 0, 2)]).await;
     let footer = [aborted(1, 1, 2), aborted(2, 4, 7), aborted(3, 5, 6)];
     let cut = Entry {

@@ -1,4 +1,5 @@
-//! The backup of one partition that a node leads: which request comes next, and what its outcome means. No I/O.
+//! The state machine that backs up one partition that a node leads. It decides which request comes next, and handles
+//! the outcome. No I/O.
 //!
 //! ```text
 //! unread ─ ReadManifest ─┬───────────────────────► stored ─ compared with the log ─┬─► drafting
@@ -7,10 +8,11 @@
 //!
 //! drafting, when due:  follow the log ─ StoreChunks … ─ StorePage ─ Publish ─ Merge
 //! ```
-//! The caller runs one [`Step`] at a time and reports its [`Outcome`]. The steps of a replacement run beside them.
+//! The caller runs one [`Step`] at a time and reports its [`Outcome`]. The steps of a replacement run concurrently with
+//! these.
 //!
-//! Keeps I18: a chunk has only records below the last stable offset, and a compacted topic's manifest reaches the
-//! cleaner's offset, because a shorter one would lack keys. Absent: what a manifest lists (`draft`).
+//! Maintains I18: a chunk has only records below the last stable offset, and a compacted topic's manifest reaches the
+//! cleaner offset, because a shorter manifest would lack keys. Absent: the contents of a manifest (see `draft`).
 
 mod drafting;
 mod outcomes;
@@ -37,48 +39,49 @@ use crate::node_index::IndexedPartition;
 use crate::object::{PartitionKey, Version};
 use crate::view::{PartitionView, Sample, UploadSettings};
 
-/// How long a loss of records is reported after the partition has gone on.
+/// How long a loss of records is still reported after the partition has continued with new records.
 const LOSS_SHOWN_MS: i64 = 24 * 3_600_000;
 
-/// What the store has of a partition.
+/// How much of a partition is backed up in the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Coverage {
-    /// It has the committed records below this offset.
+    /// The store has the committed records below this offset.
     pub end: Offset,
-    /// When it last had all of them, or else when this node became the leader.
+    /// When the store last had all committed records. If it never had, when this node became the leader.
     pub whole_at: Timestamp,
-    /// False until it has had all of them once, and the node's index has named the partition.
+    /// False until the store has had all committed records once, and the node's index has named the partition.
     pub is_complete: bool,
-    /// Whether it has records that the log has lately lost.
+    /// Whether the store has records that the log has recently lost.
     pub is_shortened: bool,
 }
 
 /// A manifest of a tiered partition that this leader has stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Published {
-    /// Its contents.
+    /// The contents of the manifest.
     pub manifest: Arc<Manifest>,
-    /// When the store confirmed it.
+    /// When the store confirmed the write.
     pub at: Instant,
-    /// [`Upload::history`] at that time.
+    /// The value of [`Upload::history`] when the manifest was stored.
     pub history: u64,
 }
 
-/// What a sweep must not delete, as of one moment.
+/// A snapshot of the objects that a sweep must not delete.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Claim {
     /// The last manifest that this leader has stored.
     pub own: Option<Version>,
-    /// The suffixes of the chunks and pages that it has begun to store since then.
+    /// The suffixes of the chunks and pages that this leader has begun to store since its last manifest.
     pub unpublished: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
 enum State {
     Unread,
-    /// The newest manifest is corrupt. This earlier one is stored again in its place.
+    /// The newest manifest is corrupt. This earlier manifest is stored again to supersede it.
     Corrupt(Arc<Manifest>),
-    /// The newest manifest. With an offset, the log is a part of it and ended there.
+    /// The newest manifest has been read. If an offset is given, the log is shorter than the manifest and ended at that
+    /// offset.
     Stored(Arc<Manifest>, Option<Offset>),
     /// The draft must be cut at this offset, which may lie inside a page.
     Cutting(Box<Draft>, Offset),
@@ -88,13 +91,13 @@ enum State {
 /// How far the log has been read for the draft.
 #[derive(Default, Debug)]
 struct Progress {
-    /// The latest time whose committed records the draft has.
+    /// The draft has all records that were committed before this time.
     reached: Option<Timestamp>,
     /// Whether the last read ended at the last stable offset.
     is_at_end: bool,
     /// Whether the log has been read since a manifest was last requested.
     has_read: bool,
-    /// Whether the last decision or step has left the store with the draft's records.
+    /// Whether the store had all of the draft's records after the last decision or step.
     has_published: bool,
 }
 
@@ -106,16 +109,16 @@ pub struct Upload {
     /// The step of the main track that is under way.
     running: Option<Step>,
     backoff: Backoff,
-    /// Whether the last failure was that of a chunk's write.
+    /// Whether the last failure was a rejected write of a chunk.
     is_refused: bool,
     /// The size of the next chunk. It is small after a failure, and grows again with each success.
     chunk_bytes: u64,
     effects: Vec<Effect>,
-    /// The greatest version in the store.
+    /// The highest manifest version in the store.
     newest: Option<Version>,
-    /// Whether it permits eviction.
+    /// Whether the newest stored manifest permits eviction.
     is_stored_flagged: bool,
-    /// The greatest that this node has tried to store. A write that fails may land later.
+    /// The highest version that this node has tried to store. A failed write may still reach the store later.
     attempted: Option<Version>,
     claim: Claim,
     /// The suffixes of the objects that the running step stores.
@@ -129,38 +132,40 @@ pub struct Upload {
     first_manifest_end: Option<Offset>,
     /// The store has all records that were committed before this time.
     covered: Option<Timestamp>,
-    /// As `covered`, but it also advances between rounds.
+    /// As `covered`, but this time also advances between rounds.
     whole_at: Timestamp,
     is_indexed: bool,
-    /// The oldest and the newest sample that are not covered.
+    /// The oldest and the newest high watermark sample that no stored manifest covers yet.
     goals: Vec<Sample>,
     needs_sample: bool,
-    /// Until then a transaction that was open at the newest sample may end, and needs no second manifest.
+    /// The upload waits until this time for a transaction that was open at the newest sample. If the transaction ends
+    /// by then, no second manifest is needed.
     lingers_until: Instant,
     progress: Progress,
-    /// Whether a manifest with the records so far is outstanding.
+    /// Whether a manifest with the records so far has been requested and is not stored yet.
     wants_manifest: bool,
     /// Whether a long upload may publish its progress once more.
     may_publish_part: bool,
     /// Whether the next manifest is stored even if it has the same records.
     must_publish: bool,
-    /// Whether a round has begun, after whose manifest chunks may be merged or replaced.
+    /// Whether a round has begun, so that chunks may be merged or replaced after that round's manifest.
     may_tidy: bool,
     /// A chunk or a page that the store has lost.
     damaged: Option<Entry>,
     /// Whether the store may have lost all objects of the partition.
     is_outdated: bool,
-    /// The first page of a tiered partition, in which retention may end; `None` if it could not be read.
+    /// The first page of a tiered partition, with its chunks, because retention may delete only some of them. The
+    /// chunks are `None` if the page could not be read.
     first_page: Option<(Entry, Option<Page>)>,
     replacement: Option<Box<Replacement>>,
     /// The number of replacements so far.
     replacements: u64,
-    /// After one was given up, the next begins no earlier.
+    /// The earliest time for the next replacement after one was abandoned.
     replaces_from: Instant,
-    /// The log's size at the last check, and its growth that is not uploaded.
+    /// The size of the log at the last check. `grown` is the number of appended bytes that are not uploaded yet.
     size: u64,
     grown: u64,
-    /// Reads below it are throttled. Later records are not, or the backup could never catch up.
+    /// Reads below this offset are throttled. Later records are not, because the backup could otherwise never catch up.
     backlog_end: Offset,
     trim_wanted: Offset,
     /// When the newest generation began.
@@ -168,7 +173,7 @@ pub struct Upload {
 }
 
 impl Upload {
-    /// For a partition that this node has begun to lead.
+    /// Creates the upload for a partition that this node has begun to lead.
     #[must_use]
     pub fn new(settings: UploadSettings, view: &PartitionView) -> Self {
         Self {
@@ -213,11 +218,12 @@ impl Upload {
         }
     }
 
-    /// Called at each check of the partitions, also while a step is under way.
+    /// Updates the state from the partition's view. It is called at each check of the partitions, even while a step is
+    /// running.
     pub fn observe(&mut self, view: &PartitionView, is_round: bool) {
         self.note_growth(view);
         if std::mem::replace(&mut self.trim_wanted, view.trim_wanted) != view.trim_wanted {
-            // A trim is the remedy for lost objects, and its client waits.
+            // A trim is retried at once, because it is the remedy for lost objects and a client is waiting for it.
             self.is_refused = false;
             self.backoff.end_pause();
         }
@@ -244,7 +250,7 @@ impl Upload {
         self.grown += view.log.bytes.saturating_sub(size);
     }
 
-    /// Asks for a manifest with the stable records so far, or with a part of them if they are many.
+    /// Requests a manifest with the stable records so far, or with a part of them if there are many.
     pub fn request_records(&mut self) {
         if !self.wants_manifest {
             self.progress.has_read = false;
@@ -256,18 +262,19 @@ impl Upload {
         self.may_publish_part |= self.is_read();
     }
 
-    /// Whether the last call of [`Self::request_records`] has not got all its records yet.
+    /// Whether some records that [`Self::request_records`] last requested are not in a stored manifest yet.
     #[must_use]
     pub const fn has_request_for_records(&self) -> bool {
         self.wants_manifest
     }
 
-    /// The next manifest is stored even if nothing has changed, so that this leader has one of its own.
+    /// Requests a manifest even if nothing has changed, so that this leader has one of its own.
     pub const fn request_own_manifest(&mut self) {
         self.must_publish = true;
     }
 
-    /// The records of this chunk or page, and all later ones, are uploaded again as far as the log has them.
+    /// Requests that the records of this chunk or page, and all later records, are uploaded again, as far as the log
+    /// still has them.
     pub const fn request_repair(&mut self, damaged: Entry) {
         (self.damaged, self.must_publish) = (Some(damaged), true);
     }
@@ -278,18 +285,18 @@ impl Upload {
         self.must_publish
     }
 
-    /// Whether this leader has no manifest of its own, and its last step has failed, as in a full store.
+    /// Whether this leader has stored no manifest and its last step has failed, for example because the store is full.
     #[must_use]
     pub fn cannot_store_manifest(&self) -> bool {
         self.claim.own.is_none() && self.backoff.error().is_some()
     }
 
-    /// Whether its next manifest will continue this one.
+    /// Whether the upload's next manifest will continue from the manifest with this version.
     pub(crate) fn continues(&self, version: Option<Version>) -> bool {
         self.newest == version && !self.is_outdated
     }
 
-    /// The store was emptied or replaced, so the next step reads it again.
+    /// Discards what is known about the store, because it was emptied or replaced. The next step reads the store again.
     pub fn forget_store(&mut self) {
         self.is_outdated = true;
         self.covered = None;
@@ -297,7 +304,7 @@ impl Upload {
         self.withdraw_published();
     }
 
-    /// No eviction may rely on the manifests so far.
+    /// Prevents eviction from relying on any manifest that was stored so far.
     fn withdraw_published(&mut self) {
         self.published = None;
         self.history += 1;
@@ -374,13 +381,14 @@ impl Upload {
             || self.backoff.error().is_some()
     }
 
-    /// Whether the running step should give way to a manifest, if it has not made a request yet.
+    /// Whether the running step should be abandoned in favour of a manifest, provided that it has not made a request
+    /// yet.
     #[must_use]
     pub fn is_overtaken(&self, view: &PartitionView) -> bool {
         self.is_outdated || (self.is_awaited(view) && self.is_publishable(view))
     }
 
-    /// Keeps the sweep from an object that a step is about to store.
+    /// Protects an object that a step is about to store from being deleted by a sweep.
     pub fn protect(&mut self, track: Track, suffix: u64) {
         match track {
             Track::Main => drop(self.storing.insert(suffix)),
@@ -396,7 +404,7 @@ impl Upload {
         }
     }
 
-    /// What the caller must do for the calls so far.
+    /// Takes the effects of the calls so far, which the caller must apply.
     pub fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
@@ -414,13 +422,14 @@ impl Upload {
         claim
     }
 
-    /// The last manifest of a tiered partition that this leader has stored, unless its chunks are in doubt.
+    /// The last manifest of a tiered partition that this leader has stored, unless the store may have lost some of its
+    /// chunks.
     #[must_use]
     pub const fn published(&self) -> Option<&Published> {
         self.published.as_ref()
     }
 
-    /// Changes whenever the manifests so far may name objects that the store has lost.
+    /// A counter that changes whenever the earlier manifests may name objects that the store has lost.
     #[must_use]
     pub const fn history(&self) -> u64 {
         self.history
@@ -443,13 +452,13 @@ impl Upload {
         self.running.is_some()
     }
 
-    /// Whether it is about to cover a time, and nothing has failed.
+    /// Whether a step is running without errors, and the backup does not cover `time` yet.
     #[must_use]
     pub fn is_working_towards(&self, time: Timestamp) -> bool {
         self.is_running() && self.covered < Some(time) && self.backoff.error().is_none()
     }
 
-    /// The number of failures in a row, if the store has refused a chunk and the pause after that is over.
+    /// Returns the number of consecutive failures if the store has rejected a chunk and the backoff pause is over.
     #[must_use]
     pub fn awaits_retry(&self, now: Instant) -> Option<u32> {
         let is_ready = self.is_refused && !self.is_running() && !self.backoff.is_paused(now);
@@ -463,7 +472,7 @@ impl Upload {
         (self.backoff.error()).or_else(|| replacement?.backoff.error())
     }
 
-    /// For the status.
+    /// The coverage of the backup, for the status report.
     #[must_use]
     pub fn coverage(&self, now: Timestamp) -> Coverage {
         let is_recent =
@@ -477,7 +486,8 @@ impl Upload {
         }
     }
 
-    /// Its entry in the node's index; `None` while a restore could not tell whether the partition has records.
+    /// Returns the partition's entry for the node's index, or `None` while it is not yet known whether the partition
+    /// has records to restore.
     #[must_use]
     pub fn indexed(
         &self,
@@ -493,12 +503,13 @@ impl Upload {
         })
     }
 
-    /// An index with the entry of [`Self::indexed`] is stored.
+    /// Records that an index with the entry of [`Self::indexed`] has been stored.
     pub const fn on_indexed(&mut self) {
         self.is_indexed = true;
     }
 
-    /// A manifest between two rounds needs no index of its own: a restore finds it by its listing.
+    /// Advances the covered time. A manifest between two rounds needs no new index, because a restore finds it by
+    /// listing the manifests.
     fn cover(&mut self, time: Timestamp, is_of_round: bool) {
         if is_of_round || self.covered.is_none() || !self.is_indexed {
             self.effects.push(Effect::IndexChanged);

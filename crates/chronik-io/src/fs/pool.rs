@@ -1,10 +1,10 @@
-//! The threads on which a [`RealDisk`](super::RealDisk) waits for its device.
+//! The thread pool that runs the blocking I/O of a [`RealDisk`](super::RealDisk).
 //!
-//! A commit (a journal or Raft window that clients wait for) is never queued behind background
-//! work: it is taken first, and background jobs together leave [`COMMIT_THREADS`] threads alone.
-//! A job is accepted at the call, whether or not anybody polls its future. The queue needs no
-//! bound, because every job but a hint has a caller that waits for it; hints are dropped when many
-//! wait. Absent: no cancellation; threads end when the disk and its files are gone.
+//! A commit (a group commit of the journal or the Raft log, which clients wait for) is never queued behind background
+//! work: commits are taken first, and [`COMMIT_THREADS`] threads are reserved for them. A job is queued when it is
+//! submitted, whether or not its future is polled. The queue needs no bound, because every job except a hint has a
+//! caller that waits for it, and hints are dropped when the queue is long. Absent: cancellation. The threads exit when
+//! the disk and its files have been dropped.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,25 +15,25 @@ use tokio::sync::oneshot;
 
 use super::IoFuture;
 
-/// Threads at most; each starts when a job finds no idle one.
+/// The maximum number of threads. A thread is started when a job finds no idle thread.
 const THREADS_MAX: usize = 6;
 /// Threads that background work never takes: one each for the journal, segments, the Raft log and the disk probe.
 const COMMIT_THREADS: usize = 4;
-/// Background jobs waiting beyond which hints are dropped.
+/// Hints are dropped while at least this many background jobs are queued.
 const HINTS_MAX: usize = 64;
 
 /// Which queue a job waits in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Urgency {
-    /// Clients wait for it.
+    /// Writes and syncs that clients wait for.
     Commit,
-    /// Checkpoints, directories, hints.
+    /// Checkpoints, directory syncs and hints.
     Background,
 }
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Threads of one disk. Dropping it lets them finish what is queued and end.
+/// The I/O threads of one disk. When the pool is dropped, they finish the queued jobs and exit.
 #[derive(Debug, Default)]
 pub(super) struct Pool(Arc<Shared>);
 
@@ -65,7 +65,7 @@ impl Pool {
         let (done, result) = oneshot::channel();
         self.submit(
             urgency,
-            // A caller that no longer waits is no reason to leave the work undone.
+            // The work runs even if the caller has stopped waiting for the result.
             Box::new(move || drop(done.send(work()))),
         );
         Box::pin(async move {
@@ -75,7 +75,7 @@ impl Pool {
         })
     }
 
-    /// Queues work that nobody waits for and that may be dropped.
+    /// Queues optional work whose result is not needed. The work is dropped if the queue is long.
     pub(super) fn hint(&self, work: impl FnOnce() + Send + 'static) {
         if self.0.lock().background.len() < HINTS_MAX {
             self.submit(Urgency::Background, Box::new(work));
@@ -102,7 +102,8 @@ impl Pool {
         }
     }
 
-    /// The system gives no further thread: those there are take the work, else the caller's own.
+    /// Handles a failure to spawn a thread. The existing threads run the queued jobs; if there are none, the calling
+    /// thread runs them.
     fn without_new_thread(&self) {
         let mut state = self.0.lock();
         state.threads -= 1;
@@ -136,13 +137,13 @@ impl Shared {
         self.state.lock()
     }
 
-    /// The life of one thread.
+    /// The main loop of a pool thread.
     fn work(&self) {
         let mut state = self.lock();
         loop {
             if let Some((urgency, job)) = state.take() {
-                // Whoever finished a background job may have gone on to a commit, and left the
-                // next background job to a thread that sleeps.
+                // A thread that has finished a background job may take a commit next. The next background job is then
+                // runnable, so an idle thread has to be woken for it.
                 let wake = state.runnable() > 0 && state.idle > 0;
                 drop(state);
                 if wake {
@@ -168,7 +169,7 @@ impl State {
         THREADS_MAX - COMMIT_THREADS - self.background_running
     }
 
-    /// Jobs that a thread could take now.
+    /// The number of jobs that a thread could take now.
     fn runnable(&self) -> usize {
         self.commits.len() + self.background.len().min(self.background_room())
     }
@@ -199,7 +200,7 @@ mod tests {
 
     use super::*;
 
-    /// A job that holds its thread until the sender is dropped.
+    /// Submits a job that blocks its thread until the returned sender is dropped.
     fn hold(pool: &Pool, urgency: Urgency) -> (mpsc::Sender<()>, IoFuture<()>) {
         let (release, held) = mpsc::channel::<()>();
         let ended = pool.run(urgency, move || {

@@ -1,13 +1,11 @@
-//! The machine's own files, through rustix.
+//! The real filesystem, accessed through rustix.
 //!
-//! Calls that only touch the page cache run where they are made; whatever waits for the device
-//! runs on a [`Pool`] of this disk. Every call is retried on EINTR, every write is continued until
-//! all of it is taken. Files are made 0640 and directories 0750; a stricter umask narrows that.
-//! Many files of one local filesystem are made durable by one `syncfs`, which also writes what nobody asked for: it pays
-//! only where the alternative is hundreds of flushes of the device.
-//! Absent: no io_uring.
-//! macOS is best effort: `F_FULLFSYNC` stands for `fdatasync`,
-//! nothing starts writeback early, and residency is never known.
+//! Calls that only touch the page cache run on the calling thread; calls that wait for the device run on the disk's
+//! [`Pool`]. Every call is retried on EINTR, and a short write is continued until all bytes are written. Files are
+//! created with mode 0640 and directories with 0750, subject to the umask. A large number of files on one local
+//! filesystem is made durable by a single `syncfs`. That also writes unrelated dirty data, so it is only worthwhile if
+//! it replaces hundreds of device flushes. Absent: io_uring. macOS is best effort: `F_FULLFSYNC` replaces `fdatasync`,
+//! writeback is not started early, and it is never known whether a page is in the page cache.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io;
@@ -35,21 +33,21 @@ mod preallocation;
 mod provenance;
 mod relocate;
 
-/// The name of the file in a directory that carries the directory's lock.
+/// The name of the file in a directory that is locked to lock the directory.
 const LOCK_FILE: &str = ".lock";
 const FILE_MODE: u32 = 0o640;
 const DIRECTORY_MODE: u32 = 0o750;
-/// From so many files or directories on, one `syncfs` costs less than a sync of each: measured at
-/// 8,000 files of 8 KiB, 0.7 s against 1.9 s, and a tenth of the CPU.
+/// With at least this many files or directories, one `syncfs` is cheaper than syncing each of them. For 8,000 files of
+/// 8 KiB it took 0.7 s instead of 1.9 s, and a tenth of the CPU time.
 #[cfg(target_os = "linux")]
 const MANY: usize = 256;
-/// The most threads that sync fewer files than that.
+/// The maximum number of threads that sync files in parallel when `syncfs` is not used.
 #[cfg(target_os = "linux")]
 const SYNC_THREADS_MAX: usize = 8;
-/// What the kernel takes in one vectored call (`IOV_MAX` on Linux and macOS).
+/// The maximum number of buffers in one vectored call (`IOV_MAX` on Linux and macOS).
 #[cfg(target_os = "linux")]
 const BUFFERS_MAX: usize = 1024;
-/// Zeros written at a time where blocks cannot be reserved.
+/// The number of zero bytes per write on a filesystem that lacks `fallocate`.
 const ZEROS_LEN: usize = 1 << 20;
 
 /// The files of this machine.
@@ -108,7 +106,7 @@ impl Disk for RealDisk {
                 result => break result?,
             }
         };
-        // Opening a directory for reading succeeds; the failure would only come with the read.
+        // Opening a directory for reading succeeds, so without this check only the first read would fail.
         if mode == OpenMode::Read && file.metadata()?.is_dir() {
             return Err(Errno::ISDIR.into());
         }
@@ -152,7 +150,7 @@ impl Disk for RealDisk {
             let entry = entry?;
             let metadata = match entry.metadata() {
                 Ok(metadata) => metadata,
-                // Removed since the directory was read.
+                // The entry was removed after the directory was read.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
@@ -169,7 +167,7 @@ impl Disk for RealDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         match std::fs::exists(path) {
-            // A file stands where a directory of the path should: nothing is there.
+            // A parent in the path is a file instead of a directory, so the path does not exist.
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
             result => result,
         }
@@ -236,7 +234,7 @@ impl Disk for RealDisk {
 
     fn free_inodes(&self, path: &Path) -> Option<u64> {
         let stat = retry_on_intr(|| rustix::fs::statvfs(path)).ok()?;
-        // Other filesystems have no limit, or make their numbers up.
+        // Other filesystems have no inode limit, or report meaningless numbers.
         (stat.f_files > 0 && matches!(kind_of(path), Some("ext4" | "xfs" | "tmpfs" | "overlayfs")))
             .then_some(stat.f_favail)
     }
@@ -246,8 +244,8 @@ impl Disk for RealDisk {
     }
 }
 
-/// An open file. The descriptor is shared with jobs in flight, so that a dropped handle never
-/// closes it under them.
+/// An open file. The descriptor is shared with the jobs in flight, so that dropping the handle does not close it while
+/// they use it.
 #[derive(Debug)]
 struct RealFile {
     fd: Arc<OwnedFd>,
@@ -256,7 +254,7 @@ struct RealFile {
     direct_buffer: Arc<direct::Buffer>,
     #[cfg(target_os = "linux")]
     preallocation: Arc<preallocation::Preallocation>,
-    /// Few files need it.
+    /// The state for `O_DIRECT` writes. It is created on first use, because few files need it.
     #[cfg(target_os = "linux")]
     direct: std::sync::OnceLock<Arc<direct::Direct>>,
     /// Set by [`File::track_appends`].
@@ -265,7 +263,7 @@ struct RealFile {
 }
 
 impl RealFile {
-    /// Called before a read; false if that is known to need the device.
+    /// Must be called before a read. Returns false if the read is known to need the device.
     #[cfg(target_os = "linux")]
     fn note_read(&self, offset: u64, len: u64) -> bool {
         self.provenance
@@ -355,17 +353,17 @@ impl File for RealFile {
 
     #[cfg(target_os = "linux")]
     fn will_need(&self, offset: u64, len: u64) {
-        /// Linux shortens a longer request to the device's read-ahead size, whose default this is.
+        /// The default read-ahead size of a device. Linux shortens a longer request to the read-ahead size.
         const STEP: u64 = 128 << 10;
         self.note_read(offset, len);
         for done in (0..len.div_ceil(STEP)).map(|step| step * STEP) {
             let len = std::num::NonZeroU64::new(STEP.min(len - done));
-            // A hint that is not taken costs nothing.
+            // This is only a hint, so a failure is harmless.
             let _ = rustix::fs::fadvise(&self.fd, offset + done, len, rustix::fs::Advice::WillNeed);
         }
     }
 
-    /// Without zeroing the buffer first.
+    /// Reads into a new buffer without zeroing it first.
     fn read_new(&self, len: usize, offset: u64) -> io::Result<Vec<u8>> {
         self.note_read(offset, len as u64);
         let mut buf = Vec::with_capacity(len);
@@ -397,13 +395,13 @@ impl File for RealFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        // Linux refuses an empty range. On macOS, rustix would cut a longer file to `len`.
+        // Linux rejects an empty range. On macOS, rustix would truncate a longer file to `len`.
         if len == 0 || (cfg!(target_os = "macos") && len_of(&self.fd)? >= len) {
             return Ok(());
         }
         match retry_on_intr(|| rustix::fs::fallocate(&self.fd, FallocateFlags::empty(), 0, len)) {
             Err(errno) if is_unsupported(errno) => write_zeros(&self.fd, len),
-            // macOS reserves without lengthening.
+            // macOS reserves the blocks without extending the file.
             Ok(()) if len_of(&self.fd)? < len => self.set_len(len),
             result => Ok(result?),
         }
@@ -411,7 +409,7 @@ impl File for RealFile {
 
     fn start_writeback(&self, offset: u64, len: u64) {
         let fd = Arc::clone(&self.fd);
-        // It blocks when the device's queue is full, which no caller expects of a hint.
+        // `sync_file_range` blocks when the device's queue is full, and callers do not expect a hint to block.
         self.pool.hint(move || start_writeback(&fd, offset, len));
     }
 
@@ -457,17 +455,17 @@ impl File for RealFile {
     fn drop_cached(&self) {
         let fd = Arc::clone(&self.fd);
         self.pool.hint(move || {
-            // A hint that is not taken costs only memory.
+            // This is only a hint: if it fails, the pages just stay in memory.
             let _ = rustix::fs::fadvise(&fd, 0, None, rustix::fs::Advice::DontNeed);
         });
     }
 }
 
-/// The kernel releases the lock with the descriptor.
+/// A directory lock. The kernel releases it when the descriptor is closed.
 #[derive(Debug)]
 struct RealLock {
     _fd: OwnedFd,
-    // For `Debug` only.
+    // Only the `Debug` output uses this field.
     #[allow(dead_code)]
     file: PathBuf,
 }
@@ -487,7 +485,8 @@ fn is_unsupported(errno: Errno) -> bool {
     .contains(&errno)
 }
 
-/// `flock`, or a POSIX record lock where that is not supported. `WouldBlock` if it is taken.
+/// Locks the file with `flock`, or with a POSIX record lock if `flock` is not supported. Fails with `WouldBlock` if the
+/// file is already locked.
 fn lock_exclusively(fd: &OwnedFd) -> io::Result<()> {
     let operation = FlockOperation::NonBlockingLockExclusive;
     match retry_on_intr(|| rustix::fs::flock(fd, operation)) {
@@ -505,7 +504,7 @@ fn write_all(fd: &OwnedFd, bufs: &[Bytes], mut offset: u64) -> io::Result<()> {
     use std::io::IoSlice;
 
     let full = || bufs.iter().filter(|buf| !buf.is_empty());
-    // The usual window is a handful of buffers: keep them off the heap.
+    // A typical group commit has only a few buffers, so avoid a heap allocation for them.
     let mut few = [IoSlice::new(&[]); 16];
     let mut many;
     let mut rest: &mut [IoSlice<'_>] = if bufs.len() <= few.len() {
@@ -547,8 +546,8 @@ fn write_all(fd: &OwnedFd, bufs: &[Bytes], mut offset: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Blocks are had by writing zeros from the end of the file. Holes before it stay holes: nothing
-/// that allocates has any.
+/// Allocates blocks by appending zeros to the file. Earlier holes are not filled, because no file that is preallocated
+/// has holes.
 fn write_zeros(fd: &OwnedFd, len: u64) -> io::Result<()> {
     let zeros = Bytes::from(vec![0; ZEROS_LEN]);
     let mut at = len_of(fd)?;
@@ -577,7 +576,7 @@ fn read_resident(fd: &OwnedFd, buf: &mut [u8], offset: u64) -> io::Result<Option
         match retry_on_intr(|| rustix::io::preadv2(fd, &mut rest, at, ReadWriteFlags::NOWAIT)) {
             Ok(0) => break,
             Ok(n) => filled += n,
-            // tmpfs and overlayfs may lack the flag.
+            // tmpfs and overlayfs may not support `RWF_NOWAIT`.
             Err(errno)
                 if is_unsupported(errno) && page_cache::is_resident(fd, at, rest[0].len()) =>
             {
@@ -585,7 +584,8 @@ fn read_resident(fd: &OwnedFd, buf: &mut [u8], offset: u64) -> io::Result<Option
                     filled + retry_on_intr(|| rustix::io::preadv(fd, &mut rest, at))?,
                 ));
             }
-            // A filesystem that cannot tell is read where it may block.
+            // The pages are not cached, or the filesystem cannot report whether they are. The caller has to read them
+            // on a thread that may block.
             Err(errno) if errno == Errno::AGAIN || is_unsupported(errno) => return Ok(None),
             Err(error) => return Err(error.into()),
         }
@@ -601,13 +601,14 @@ fn read_resident(_fd: &OwnedFd, _buf: &mut [u8], _offset: u64) -> io::Result<Opt
 #[cfg(not(target_vendor = "apple"))]
 fn sync_data(fd: impl AsFd) -> io::Result<()> {
     match retry_on_intr(|| rustix::fs::fdatasync(&fd)) {
-        // Only if the call did not run: a second sync would hide the failure of a first one.
+        // Falls back to `fsync` only if `fdatasync` did not run at all, because a second sync would hide the failure of
+        // the first.
         Err(Errno::NOSYS) => Ok(retry_on_intr(|| rustix::fs::fsync(&fd))?),
         synced => Ok(synced?),
     }
 }
 
-/// macOS has no `fdatasync`, and its `fsync` leaves the device's cache alone.
+/// Syncs with `F_FULLFSYNC`, because macOS has no `fdatasync` and its `fsync` does not flush the device's cache.
 #[cfg(target_vendor = "apple")]
 fn sync_data(fd: impl AsFd) -> io::Result<()> {
     match retry_on_intr(|| rustix::fs::fcntl_fullfsync(&fd)) {
@@ -619,7 +620,7 @@ fn sync_data(fd: impl AsFd) -> io::Result<()> {
     }
 }
 
-/// Hands every file to its device, and then flushes each device's cache once, which is the slow part on macOS.
+/// Writes every file to its device, and then flushes each device's cache once. The flush is the slow part on macOS.
 #[cfg(not(target_os = "linux"))]
 fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
     let mut by_device = std::collections::BTreeMap::new();
@@ -633,8 +634,8 @@ fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
     by_device.values().try_for_each(sync_data)
 }
 
-/// After a failed sync, Linux keeps the unwritten pages as if they were clean. The next start would take them for the
-/// disk's contents, and no later sync would write them.
+/// Drops a file's pages from the page cache. After a failed sync, Linux keeps the unwritten pages and marks them clean.
+/// A restarted node would mistake them for the disk's contents, and no later sync would write them.
 fn evict(fd: impl AsFd) {
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(fd, 0, None, rustix::fs::Advice::DontNeed);
@@ -666,7 +667,7 @@ fn sync_directory(fd: &OwnedFd) -> io::Result<()> {
     }
 }
 
-/// Makes files durable. A partition's directory may be a link to another filesystem.
+/// Makes files durable. They may be on several filesystems, because a partition's directory may be a symbolic link.
 #[cfg(target_os = "linux")]
 fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
     let no_descriptor = || io::Error::other("the file belongs to a different disk");
@@ -694,14 +695,17 @@ fn sync_on_one_filesystem(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     if fds.len() < MANY / 2 || !sync_filesystem(fds[0])? {
         return sync_together(fds);
     }
-    // Its result says nothing of single files (and before Linux 5.8 nothing at all).
+    // `syncfs` does not report errors per file (and before Linux 5.8 reports no write errors at all), so each file is
+    // checked.
     fds.iter().try_for_each(|fd| check_written_back(*fd))?;
-    // XFS may leave the device's cache alone when its log has nothing new; this one does not.
+    // On XFS, `syncfs` may skip flushing the device's cache when the XFS log has nothing new. `fdatasync` does flush
+    // it.
     sync_data(fds[0])
 }
 
-/// One after the other, each `fdatasync` would need a commit of the filesystem's journal. So all data is on the device
-/// before the first, and they run side by side, which also shares the commit for what is appended meanwhile.
+/// Syncs several files with few commits of the filesystem's journal. Run one after the other, each `fdatasync` would
+/// need a commit of its own. So the data of all files is written to the device first, and the syncs then run in
+/// parallel, which also lets them share the commit for data that is appended meanwhile.
 #[cfg(target_os = "linux")]
 fn sync_together(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     if let [fd] = fds {
@@ -714,8 +718,9 @@ fn sync_together(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     crate::task::map_in_parallel(fds, threads, |fd| sync_data(fd)).map(drop)
 }
 
-/// The first call may tell of what another program failed to write; the second tells of this time.
-/// False where the system has no `syncfs`, or where it is not known to make files durable: FUSE does not pass it on.
+/// Runs `syncfs`, and repeats it once after an error, because the first call may report an earlier write error of
+/// another program. Returns false if the system has no `syncfs`, or if it is not known to make files durable on this
+/// filesystem (FUSE does not forward it).
 #[cfg(target_os = "linux")]
 fn sync_filesystem(on: BorrowedFd<'_>) -> io::Result<bool> {
     let kind = retry_on_intr(|| rustix::fs::fstatfs(on))
@@ -731,26 +736,27 @@ fn sync_filesystem(on: BorrowedFd<'_>) -> io::Result<bool> {
     }
 }
 
-/// An error if writing the file's pages back has failed since anybody asked through this
-/// descriptor. Waits for pages that are being written.
+/// Waits for the file's pages that are being written. Fails if a writeback has failed since the last check through this
+/// descriptor.
 #[cfg(target_os = "linux")]
 fn check_written_back(fd: BorrowedFd<'_>) -> io::Result<()> {
     sync_range(fd, (0, 0), libc::SYNC_FILE_RANGE_WAIT_BEFORE)
 }
 
-/// `sync_file_range` for an offset and a length, or `fdatasync` where the filesystem lacks it.
+/// Calls `sync_file_range` for an offset and a length, or `fdatasync` if the filesystem does not support it.
 #[cfg(target_os = "linux")]
 fn sync_range(fd: BorrowedFd<'_>, (offset, len): (i64, i64), flags: u32) -> io::Result<()> {
     use std::os::fd::AsRawFd as _;
 
-    // SAFETY: the descriptor is open while it is borrowed, and the call takes no memory of ours.
+    // SAFETY: the descriptor is open while it is borrowed, and the call takes no pointers.
     #[allow(unsafe_code)]
     let call = |flags| match unsafe { libc::sync_file_range(fd.as_raw_fd(), offset, len, flags) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     };
-    // A wait reports a write error only once, so that must not pass for a missing call. One without flags reports none.
-    // gVisor lacks only some flags.
+    // A waiting call reports a write error only once, so that error must not be mistaken for an unsupported call. A
+    // call without flags never reports a write error, so it tells the two cases apart. gVisor lacks only some of the
+    // flags.
     let is_missing = |errno| errno == Errno::NOSYS || (is_unsupported(errno) && call(0).is_err());
     loop {
         match call(flags) {
@@ -763,7 +769,7 @@ fn sync_range(fd: BorrowedFd<'_>, (offset, len): (i64, i64), flags: u32) -> io::
     }
 }
 
-/// Makes the names in directories durable; returns those that are not there.
+/// Makes the entries of directories durable. Returns the directories that do not exist.
 #[cfg(target_os = "linux")]
 fn sync_directories(dirs: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
     let is_many = dirs.len() >= MANY;
@@ -777,7 +783,7 @@ fn sync_directories(dirs: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
             if is_many && sync_filesystem(fd.as_fd())? {
                 synced_devices.push(device);
             }
-            // Also after `syncfs`: only this reports a filesystem journal that was aborted.
+            // This is needed even after `syncfs`, because only `fsync` reports an aborted filesystem journal.
             sync_directory(&fd)
         });
         match done {
@@ -788,11 +794,11 @@ fn sync_directories(dirs: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
     Ok(missing)
 }
 
-/// Every reader here knows how much it wants and asks for more by [`File::will_need`]. The kernel's own
-/// guess may be 8 MiB at once, and a sync of the journal waits behind that.
+/// Turns off the kernel's read-ahead. Every reader knows how much it needs, and requests read-ahead with
+/// [`File::will_need`]. The kernel may read 8 MiB ahead at once, and a sync of the journal would wait behind that read.
 #[cfg(target_os = "linux")]
 fn read_what_is_asked_for(file: &std::fs::File) {
-    // A hint that is not taken costs latency, nothing else.
+    // This is only a hint: a failure costs nothing but latency.
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::Random);
 }
 
@@ -806,12 +812,12 @@ fn start_writeback(fd: &OwnedFd, offset: u64, len: u64) {
     let (Ok(offset), Ok(len)) = (i64::try_from(offset), i64::try_from(len)) else {
         return;
     };
-    // SAFETY: the descriptor is open while `fd` is borrowed, and the call takes no memory of ours.
+    // SAFETY: the descriptor is open while `fd` is borrowed, and the call takes no pointers.
     #[allow(unsafe_code)]
     let result =
         unsafe { libc::sync_file_range(fd.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE) };
-    // A failure means only that the sync has more to do. Without the WAIT flags this call does
-    // not take note of write errors, so the sync still reports them.
+    // A failure only means that the later sync has more to write. Without the WAIT flags this call does not consume
+    // write errors, so the sync still reports them.
     let _ = result;
 }
 

@@ -1,14 +1,14 @@
-//! A disk in memory that fails on request and forgets at a crash what was not synced.
+//! An in-memory disk that supports fault injection and loses unsynced data in a crash.
 //!
-//! It outlives the node that uses it: give each incarnation of the node [`SimDisk::incarnation`]
-//! (or the disk itself), end it with [`SimDisk::crash`] or [`SimDisk::kill`], and start the next
-//! one. Handles and incarnations from before answer EIO and their waits never end, as a dead
-//! process sees nothing more.
+//! The disk outlives the node that uses it. Give each incarnation of the node [`SimDisk::incarnation`] (or the disk
+//! itself), end the incarnation with [`SimDisk::crash`] or [`SimDisk::kill`], and start the next one. After that, calls
+//! through older handles and incarnations fail with EIO and their futures never complete, because they belong to a dead
+//! process.
 //!
-//! A sync covers what was written before it was called, and that is durable when its future is
-//! ready; a future dropped earlier promises nothing. The rules of a crash stand in `content`
-//! and `tree`. Everything follows from the calls, the seed and tokio's clock: no threads, no real
-//! time, no order that depends on a hash. Absent: permissions, links, symbolic links.
+//! A sync covers the data written before it was called. That data is durable once the future is ready; a future that is
+//! dropped earlier guarantees nothing. The modules `content` and `tree` define what survives a crash. The behaviour
+//! depends only on the calls, the seed and tokio's clock: there are no threads, no real time and no hash-dependent
+//! order. Absent: permissions, hard links, symbolic links.
 
 mod content;
 mod fault;
@@ -34,24 +34,24 @@ use super::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
 use crate::Rng;
 use crate::sync::{Mutex, MutexGuard};
 
-/// The name of the file in a directory that carries the directory's lock.
+/// The name of the file in a directory that is locked to lock the directory.
 const LOCK_FILE: &str = ".lock";
-/// The longest file, so that a wild position is an error and not the end of the test's memory.
+/// The maximum file size, so that a bogus position causes an error instead of exhausting the test's memory.
 const FILE_MAX: u64 = 16 << 30;
-/// Bytes in all where no capacity is set.
+/// The total size in bytes that the disk reports if no capacity is set.
 const CAPACITY: u64 = 1 << 40;
 
 /// The disk of one simulated host. Cheap to clone; all clones are the same disk.
 #[derive(Clone)]
 pub struct SimDisk {
     shared: Arc<Shared>,
-    /// The generation to which this value belongs; `None` is whichever is present.
+    /// The generation to which this handle is bound. With `None`, it always uses the current generation.
     generation: Option<u64>,
 }
 
 struct Shared {
     state: Mutex<State>,
-    /// Woken when a fault heals and when the disk stops.
+    /// Notified when a fault is removed and when the disk stops.
     changed: Notify,
 }
 
@@ -59,14 +59,14 @@ struct State {
     tree: Tree,
     faults: Faults,
     capacity: Option<u64>,
-    /// Draws the durations of slow syncs.
+    /// Generates the durations of slow syncs.
     rng: Rng,
     /// Counts crashes and kills.
     generation: u64,
-    /// Locked directories and their lock's number.
+    /// The locked directories, each with the number of its lock.
     locks: BTreeMap<InodeId, u64>,
     last_lock: u64,
-    /// Operations that change something or wait for it to be durable.
+    /// The number of operations so far that changed or synced something.
     ops: u64,
     stop_at: Option<u64>,
     stopped: bool,
@@ -84,7 +84,7 @@ impl std::fmt::Debug for SimDisk {
     }
 }
 
-/// Control: what a test or simulation does to the disk.
+/// The methods with which a test or simulation controls the disk.
 impl SimDisk {
     /// An empty disk without faults or limits.
     #[must_use]
@@ -120,8 +120,8 @@ impl SimDisk {
         }
     }
 
-    /// The disk as the present incarnation of a node sees it: it fails after the next crash, even
-    /// for a destructor that only then runs.
+    /// A handle to the disk for the node's current incarnation. Its calls fail after the next crash, even those of a
+    /// destructor that runs later.
     #[must_use]
     pub fn incarnation(&self) -> Arc<dyn Disk> {
         Arc::new(Self {
@@ -130,7 +130,7 @@ impl SimDisk {
         })
     }
 
-    /// Cuts the power: each thing not synced is kept, lost or torn as `rng` decides.
+    /// Simulates a power loss: `rng` decides whether each unsynced change is kept, lost or torn.
     pub fn crash(&self, rng: &Rng) {
         let mut state = self.lock();
         state.end_incarnation();
@@ -141,7 +141,7 @@ impl SimDisk {
         }
     }
 
-    /// Cuts the power, and nothing survives but what was synced.
+    /// Simulates a power loss in which all unsynced changes are lost.
     pub fn crash_losing_unsynced(&self) {
         let mut state = self.lock();
         state.end_incarnation();
@@ -152,14 +152,14 @@ impl SimDisk {
         }
     }
 
-    /// Kills the process: the page cache survives, still unsynced.
+    /// Simulates killing the process: the page cache survives, and its changes remain unsynced.
     pub fn kill(&self) {
         let mut state = self.lock();
         state.end_incarnation();
         state.tree.close_handles();
     }
 
-    /// Another disk with what this one's medium holds now, without its faults and limits.
+    /// Returns a new disk with the durable contents of this one, without its faults and limits.
     #[must_use]
     pub fn copy(&self, seed: u64) -> Self {
         let copy = Self::holding(self.lock().tree.clone(), seed);
@@ -167,13 +167,13 @@ impl SimDisk {
         copy
     }
 
-    /// Lets `fault` strike every path that `pattern` matches, from now until it is healed. In a
-    /// pattern `*` stands for any characters, slashes included.
+    /// Applies `fault` to every path that matches `pattern`, until [`SimDisk::heal`] removes it. In a pattern, `*`
+    /// matches any characters, including slashes.
     pub fn inject(&self, pattern: &str, fault: Fault) -> FaultId {
         self.lock().faults.inject(pattern, fault, None)
     }
 
-    /// As [`SimDisk::inject`], for so many operations.
+    /// As [`SimDisk::inject`], but the fault affects only the next `times` matching operations.
     pub fn inject_times(&self, pattern: &str, fault: Fault, times: u64) -> FaultId {
         self.lock().faults.inject(pattern, fault, Some(times))
     }
@@ -184,7 +184,7 @@ impl SimDisk {
         self.shared.changed.notify_waiters();
     }
 
-    /// Ends all faults and lifts the capacity. Bit rot stays.
+    /// Ends all faults and removes the capacity limit. Corrupted data stays corrupted.
     pub fn heal_all(&self) {
         let mut state = self.lock();
         state.faults.heal_all();
@@ -193,14 +193,14 @@ impl SimDisk {
         self.shared.changed.notify_waiters();
     }
 
-    /// Bytes the files may take in all; a write that needs more fails with ENOSPC after the part
-    /// that fits.
+    /// Limits the total size of all files, in bytes. A write that needs more space writes the part that fits and fails
+    /// with ENOSPC.
     pub fn set_capacity(&self, capacity: Option<u64>) {
         self.lock().capacity = capacity;
     }
 
-    /// Flips a bit of what the medium holds. It stays until that place is written and synced.
-    /// False where the medium holds nothing.
+    /// Flips a bit of a file's durable contents. It stays flipped until that position is overwritten and synced.
+    /// Returns false if there is no durable byte at that position.
     pub fn flip_bit(&self, path: &Path, offset: u64, bit: u32) -> bool {
         let tree = &mut self.lock().tree;
         match tree.resolve(path).map(|id| &mut tree.inode(id).node) {
@@ -209,18 +209,17 @@ impl SimDisk {
         }
     }
 
-    /// Changes what the medium holds of a file; what was not synced of it is lost. False where there
-    /// is no such file.
+    /// Modifies a file's durable contents and discards its unsynced changes. Returns false if there is no such file.
     pub fn damage(&self, path: &Path, damage: impl FnOnce(&mut Vec<u8>)) -> bool {
         self.change_content(path, |content| content.damage(damage))
     }
 
-    /// As [`SimDisk::damage`] under a running process: what was not synced stays in the page cache.
+    /// As [`SimDisk::damage`], but for a running process: unsynced changes stay in the page cache.
     pub fn rot(&self, path: &Path, damage: impl FnOnce(&mut Vec<u8>)) -> bool {
         self.change_content(path, |content| content.rot(damage))
     }
 
-    /// Reads of what the medium holds of a file fail with EIO, until it is written again from its start.
+    /// Makes reads of a file's durable contents fail with EIO, until the file is rewritten from its start.
     pub fn make_unreadable(&self, path: &Path) -> bool {
         self.change_content(path, content::Content::make_unreadable)
     }
@@ -236,8 +235,8 @@ impl SimDisk {
         }
     }
 
-    /// Drops the clean pages of all files that match: reads see the medium again, and the next one
-    /// waits for it.
+    /// Drops the clean pages of all matching files. Reads then return the durable contents again, and the next read has
+    /// to wait for the device.
     pub fn evict(&self, pattern: &str) {
         for (path, content) in self.lock().tree.files() {
             if matches(pattern, &path.to_string_lossy()) {
@@ -246,7 +245,7 @@ impl SimDisk {
         }
     }
 
-    /// What was asked of the files and directories that match, also of those removed since.
+    /// Sums the I/O counters of the matching files and directories, including removed ones.
     #[must_use]
     pub fn counters(&self, pattern: &str) -> Counters {
         let state = self.lock();
@@ -263,8 +262,8 @@ impl SimDisk {
         sum
     }
 
-    /// Writes, syncs, changes of length and of names so far: what [`SimDisk::crash_after_ops`]
-    /// counts. A commit is two.
+    /// The number of writes, syncs, length changes and name changes so far, as [`SimDisk::crash_after_ops`] counts
+    /// them. A commit counts as two operations.
     #[must_use]
     pub fn ops(&self) -> u64 {
         self.lock().ops
@@ -277,20 +276,21 @@ impl SimDisk {
         state.stop_at = Some(state.ops + ops.max(1));
     }
 
-    /// Undoes [`SimDisk::crash_after_ops`], and returns the operations that were left. `None` if it is too late.
+    /// Undoes [`SimDisk::crash_after_ops`], and returns the number of operations that were left. Returns `None` if the
+    /// disk has already stopped.
     pub fn cancel_crash(&self) -> Option<u64> {
         let mut state = self.lock();
         let stop_at = state.stop_at.take()?;
         (!state.stopped).then(|| stop_at - state.ops)
     }
 
-    /// Whether the disk came to the operation that [`SimDisk::crash_after_ops`] set.
+    /// Whether the disk has reached the operation that [`SimDisk::crash_after_ops`] set.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.lock().stopped
     }
 
-    /// Ready when the disk has stopped.
+    /// Waits until the disk has stopped.
     pub async fn stopped(&self) {
         loop {
             let changed = self.shared.changed.notified();
@@ -305,7 +305,7 @@ impl SimDisk {
         self.shared.lock()
     }
 
-    /// The state, if this value's incarnation lives.
+    /// Locks the state. Fails with EIO if this handle's incarnation has ended or the disk has stopped.
     fn live(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.lock();
         let stale = self.generation.is_some_and(|g| g != state.generation);
@@ -315,7 +315,7 @@ impl SimDisk {
         Ok(state)
     }
 
-    /// Changes names: one operation if anything changed.
+    /// Applies a change to the directory tree, and counts it as one operation if anything changed.
     fn change(&self, change: impl FnOnce(&mut Tree) -> io::Result<bool>) -> io::Result<()> {
         let mut state = self.live()?;
         if change(&mut state.tree)? {
@@ -392,7 +392,7 @@ impl Disk for SimDisk {
         let Ok(state) = self.live() else {
             return Box::pin(std::future::pending());
         };
-        // Listing says whether it is a directory.
+        // The listing fails unless the path is a directory.
         let found = state.tree.list(path).map(drop);
         let inode = match found.and_then(|()| state.tree.resolve(path)) {
             Ok(inode) => inode,
@@ -409,7 +409,7 @@ impl Disk for SimDisk {
     }
 
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
-        // Also what makes sure that it is a directory.
+        // Opening the lock file also checks that `path` is a directory.
         drop(self.open(&path.join(LOCK_FILE), OpenMode::CreateOrOpen)?);
         let mut state = self.live()?;
         let directory = state.tree.resolve(path)?;
@@ -445,7 +445,7 @@ impl Shared {
         self.state.lock()
     }
 
-    /// Counts an operation whose effect is in memory; an error if the disk stops at it.
+    /// Counts an operation that has been applied in memory. Fails if the disk stops at this operation.
     fn count_op(&self, state: &mut State) -> io::Result<()> {
         state.ops += 1;
         if state.stop_at == Some(state.ops) {
@@ -456,8 +456,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Begins a sync of `inode` at once; the future ends it with `finish`, which is told whether
-    /// it fails.
+    /// Starts a sync of `inode` immediately. The future completes it by calling `finish`, whose second argument says
+    /// whether the sync fails.
     fn sync(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, State>,
@@ -518,7 +518,7 @@ impl State {
 
     /// Bytes by which the file may grow before the disk is full.
     fn room(&self) -> u64 {
-        // Adding up all files is only worth it where the disk has an end.
+        // The file sizes are only added up if the disk has a capacity limit.
         self.capacity
             .map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()))
     }
@@ -564,7 +564,7 @@ impl State {
     }
 }
 
-/// Gone with the incarnation, or when dropped.
+/// A directory lock. It is released when it is dropped, or when the incarnation ends.
 #[derive(Debug)]
 struct SimLock {
     disk: SimDisk,
@@ -577,7 +577,7 @@ impl DirLock for SimLock {}
 impl Drop for SimLock {
     fn drop(&mut self) {
         let locks = &mut self.disk.lock().locks;
-        // Numbers are never used again: what a later incarnation locked stays locked.
+        // Lock numbers are never reused, so this cannot release a lock that a later incarnation holds.
         if locks.get(&self.directory) == Some(&self.number) {
             locks.remove(&self.directory);
         }

@@ -1,7 +1,7 @@
-//! A small file that says how far a write-ahead log is known to be synced.
+//! A small file that records how far a write-ahead log is known to be synced.
 //!
-//! A log that has lost its end looks like one whose last write was torn. The mark tells them apart (I13). It is
-//! written after the log's sync, so an old mark is still true, and a missing or corrupt one says nothing.
+//! A log that has lost its end looks the same as a log whose last write was torn. The mark distinguishes the two cases
+//! (I13). It is written after the log's sync, so an outdated mark is still true. A missing or corrupt mark is ignored.
 //!
 //! ```text
 //! 1 <number> ... <CRC-32C of all before it>      the version, numbers of 20 digits, 8 hexadecimal digits, a line feed
@@ -21,24 +21,24 @@ use super::{Disk, File, OpenMode, read_up_to};
 use crate::sync::Mutex;
 use crate::task;
 
-/// The least time between two syncs of a mark, unless one is urgent.
+/// The minimum time between two syncs of a mark, unless [`SyncMark::hurry`] is called.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The writer of a mark with `N` numbers. No commit of the log waits for it.
+/// The writer of a mark with `N` numbers. Commits of the log never wait for the mark.
 #[derive(Debug)]
 pub struct SyncMark<const N: usize> {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// The newest numbers, unless the file has them.
+    /// The latest numbers, or `None` if they have been written to the file.
     pending: Mutex<Option<[u64; N]>>,
-    /// Locked during a write.
+    /// The open file. The lock is held during a write.
     file: tokio::sync::Mutex<Option<Arc<dyn File>>>,
     changed: Notify,
     urgent: Notify,
 }
 
 impl<const N: usize> SyncMark<N> {
-    /// Touches no file yet.
+    /// Creates the writer, without opening the file yet.
     pub fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Self {
         Self {
             disk,
@@ -56,19 +56,19 @@ impl<const N: usize> SyncMark<N> {
         decode(&read_up_to(&*file, 0, 512).ok()?)
     }
 
-    /// The log is synced up to these numbers. [`Self::run`] stores them within a second.
+    /// Records that the log is synced up to these numbers. [`Self::run`] stores them within a second.
     pub fn set(&self, numbers: [u64; N]) {
         if self.pending.lock().replace(numbers).is_none() {
             self.changed.notify_one();
         }
     }
 
-    /// Has [`Self::run`] skip its pause once.
+    /// Makes [`Self::run`] skip its pause between two writes once.
     pub fn hurry(&self) {
         self.urgent.notify_one();
     }
 
-    /// Stores what was set, for ever. Has no timer while nothing changes.
+    /// Stores the numbers whenever they change, and never returns. No timer runs while nothing changes.
     pub async fn run(&self) -> ! {
         loop {
             self.changed.notified().await;
@@ -77,7 +77,7 @@ impl<const N: usize> SyncMark<N> {
         }
     }
 
-    /// Stores what was set now. After a failure the file keeps an older mark until the next change.
+    /// Stores the pending numbers immediately. After a failure, the file keeps an older mark until the next change.
     pub async fn store(&self) {
         let mut file = self.file.lock().await;
         let Some(numbers) = self.pending.lock().take() else {

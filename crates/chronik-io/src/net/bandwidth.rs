@@ -1,9 +1,8 @@
 //! Simulated sockets with limited bandwidth; turmoil itself only adds latency.
 //!
-//! The receiver is paced: after each read of a few KiB it waits until the link has had the time to
-//! carry them. All limited connections from one host to another share that time, in turns. Absent:
-//! backpressure on the sender before turmoil's buffer is full, and pacing before `into_split`, which
-//! leaves out the handshake.
+//! The receiver is paced: after each read of a few KiB, it waits for the time that the link needs to carry those bytes.
+//! All limited connections from one host to another take turns on the same link. Absent: backpressure on the sender
+//! before turmoil's buffer is full, and pacing before `into_split`, so the handshake is not paced.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,10 +21,10 @@ use turmoil::net::{self, tcp};
 
 use super::faults;
 
-/// The most that one connection receives before the others have their turn.
+/// The maximum number of bytes that one connection receives before the other connections get their turn.
 const TURN_BYTES: usize = 4096;
 
-/// Timers are no finer than this, so a shorter wait is carried over to the next read.
+/// The resolution of timers. A shorter wait is carried over to the next read.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// The speed of all connections to one port, in each direction between two hosts.
@@ -33,14 +32,14 @@ const WAIT_MIN: Duration = Duration::from_millis(1);
 pub struct Bandwidth {
     /// The listening port.
     pub port: u16,
-    /// At least 1.
+    /// The rate, which must be at least 1.
     pub bytes_per_second: u64,
 }
 
 #[derive(Default)]
 struct Links {
     limit: Option<Bandwidth>,
-    /// By sender and receiver, the simulated time until which the link is busy.
+    /// For each pair of sender and receiver, the simulated time until which the link is busy.
     busy_until: BTreeMap<(IpAddr, IpAddr), Duration>,
 }
 
@@ -55,7 +54,7 @@ pub fn set_bandwidth(limit: Option<Bandwidth>) {
     LINKS.set(Links { limit, busy_until });
 }
 
-/// turmoil's listener, for streams of this module.
+/// A wrapper of turmoil's listener that returns this module's streams.
 pub struct TcpListener(net::TcpListener);
 
 impl TcpListener {
@@ -64,13 +63,13 @@ impl TcpListener {
         net::TcpListener::bind(addr).await.map(Self)
     }
 
-    /// The next connection and its peer.
+    /// Accepts the next connection, and returns it with the peer's address.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, peer) = self.0.accept().await?;
         Ok((TcpStream(stream), peer))
     }
 
-    /// The address that it listens on.
+    /// The address that the listener is bound to.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }
@@ -82,7 +81,7 @@ impl std::fmt::Debug for TcpListener {
     }
 }
 
-/// turmoil's stream, with a read half that keeps to the bandwidth.
+/// A wrapper of turmoil's stream whose read half enforces the bandwidth limit.
 #[derive(Debug)]
 pub struct TcpStream(net::TcpStream);
 
@@ -97,7 +96,7 @@ impl TcpStream {
         net::TcpStream::connect(address).await.map(Self)
     }
 
-    /// The two directions of the connection.
+    /// Splits the connection into its read half and its write half.
     #[must_use]
     pub fn into_split(self) -> (OwnedReadHalf, tcp::OwnedWriteHalf) {
         let ends = self.0.peer_addr().ok().zip(self.0.local_addr().ok());
@@ -169,7 +168,7 @@ pub struct OwnedReadHalf {
     inner: FaultyReader,
     /// `None` where the bandwidth is unlimited.
     link: Option<Link>,
-    /// Ends when the link has carried the last read.
+    /// Completes when the link has carried the bytes of the last read.
     busy: Option<Pin<Box<Sleep>>>,
 }
 
@@ -210,10 +209,10 @@ impl AsyncRead for OwnedReadHalf {
     }
 }
 
-/// Holds back what the peer has sent for as long as [`faults`] says.
+/// A reader that delays the peer's bytes according to the active [`faults`].
 struct FaultyReader {
     socket: tcp::OwnedReadHalf,
-    /// The peer's address and the own.
+    /// The peer's address and the local address.
     ends: Option<(SocketAddr, SocketAddr)>,
     arrived: Bytes,
     on_the_way: Option<Delivery>,
@@ -268,7 +267,7 @@ struct Link {
 }
 
 impl Link {
-    /// Queues bytes on the link; returns the time until they have passed.
+    /// Queues bytes on the link. Returns the time until they have been transmitted.
     fn carry(self, bytes: usize) -> Duration {
         let now = turmoil::sim_elapsed().unwrap_or_default();
         let takes = Duration::from_nanos(bytes as u64 * 1_000_000_000 / self.bytes_per_second);

@@ -3,8 +3,8 @@
 
 use super::{OwnedWriteHalf, TcpStream};
 
-/// Has the socket take no more while it holds `bytes` that the peer has no room for. Unlike a fixed send buffer, this does not
-/// limit the bytes in flight to a distant peer.
+/// Makes the socket accept no more writes while it holds `bytes` unsent bytes. Unlike a fixed send buffer, this does
+/// not limit the bytes in flight to a distant peer.
 pub fn limit_unsent(socket: &OwnedWriteHalf, bytes: usize) {
     #[cfg(all(target_os = "linux", not(feature = "sim")))]
     set_tcp_option(socket.as_ref(), libc::TCP_NOTSENT_LOWAT, bytes);
@@ -16,7 +16,7 @@ pub fn fix_receive_buffer(socket: &TcpStream, bytes: usize) {
     #[cfg(all(target_os = "linux", not(feature = "sim")))]
     {
         let _ = rustix::net::sockopt::set_socket_recv_buffer_size(socket, bytes);
-        // The window would stay at the size that it had in the handshake.
+        // Without this, the TCP window would keep the size that it had in the handshake.
         set_tcp_option(socket, libc::TCP_WINDOW_CLAMP, 2 * bytes);
     }
     let _ = (socket, bytes);

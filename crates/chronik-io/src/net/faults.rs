@@ -1,4 +1,4 @@
-//! Faults of simulated links and resolvers that turmoil lacks. They strike the connections to one port.
+//! Simulated link and resolver faults that turmoil lacks. Link faults affect the connections to one port.
 //!
 //! As with TCP, a dropped segment holds up all that follow it, and is sent again after a timeout that doubles.
 //! Absent: congestion control, and connections that time out.
@@ -18,12 +18,12 @@ const RETRANSMISSION_MIN: Duration = Duration::from_millis(200);
 const RETRANSMISSION_MAX: Duration = Duration::from_secs(120);
 const SYN_RETRY: Duration = Duration::from_secs(1);
 
-/// What is wrong on the way from one host to another.
+/// A fault in one direction of a link, from a first host to a second host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LinkFault {
     /// All packets are dropped.
     Cut,
-    /// The connections that the first host opens carry nothing. Those of the second work.
+    /// The connections that the first host opens carry no data. Connections that the second host opens still work.
     PortClosed,
     /// New connections of the first host get no response.
     NewConnectionsDropped,
@@ -35,16 +35,16 @@ pub enum LinkFault {
     Lossy(u64),
     /// Each connection carries this many bytes per second.
     Slow(u64),
-    /// One bit is flipped in one of so many writes, and TCP does not notice.
+    /// A bit is flipped in one of this many writes, and TCP does not detect it.
     FlipsBits(u64),
 }
 
 /// The faults of a simulation at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    /// From a host to another.
+    /// The link faults, each with its source and destination host.
     pub links: Vec<(IpAddr, IpAddr, LinkFault)>,
-    /// How long the look-ups of a host take; with `None` they fail.
+    /// How long the name lookups of each listed host take. With `None`, they fail.
     pub resolvers: Vec<(IpAddr, Option<Duration>)>,
 }
 
@@ -104,7 +104,7 @@ impl Network {
     }
 }
 
-/// Names the host whose runtime calls this. turmoil does not tell a host its own address.
+/// Records which host the calling runtime belongs to, because turmoil does not let a host query its own address.
 pub fn enter_host(name: &str) {
     let host = turmoil::lookup(name);
     HOSTS.with_borrow_mut(|hosts| {
@@ -160,7 +160,7 @@ pub(super) async fn before_connect(to: SocketAddr) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a connection with these ends has a fault now.
+/// Whether a fault currently affects a connection between these addresses.
 pub(super) fn strikes(from: SocketAddr, to: SocketAddr) -> bool {
     with_network(|network| {
         let mut faults = network
@@ -170,7 +170,7 @@ pub(super) fn strikes(from: SocketAddr, to: SocketAddr) -> bool {
     })
 }
 
-/// Changes the bytes of a write as the faults of its link say.
+/// Corrupts the bytes of a write if its link has a [`LinkFault::FlipsBits`] fault.
 pub(super) fn flip_bits(from: SocketAddr, to: SocketAddr, bytes: &mut [u8]) {
     with_network(|network| {
         for fault in network.between(from.ip(), to.ip()) {
@@ -185,7 +185,7 @@ pub(super) fn flip_bits(from: SocketAddr, to: SocketAddr, bytes: &mut [u8]) {
     });
 }
 
-/// Returns once a write of so many bytes has arrived.
+/// Waits until a write of `bytes` bytes has arrived at the peer.
 pub(super) async fn deliver(from: SocketAddr, to: SocketAddr, bytes: usize) {
     for _ in 0..=bytes / PACKET_BYTES {
         let mut timeout = RETRANSMISSION_MIN;

@@ -1,8 +1,8 @@
 //! A store in a directory.
 //!
-//! Each request runs on a thread of its own, so a mount that hangs takes no thread of a pool. One without a response
-//! fails after a time, and its thread goes on. Such threads are limited, and the callers bound the other requests.
-//! Absent: retries.
+//! Each request runs on its own thread, so a hung mount does not block a thread pool. A request that gets no response
+//! times out, but its thread keeps running. The number of such abandoned threads is limited here, and the callers limit
+//! the number of other requests. Absent: retries.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -22,21 +22,22 @@ use crate::fs::IoFuture;
 
 /// The extension of an object while it is being written.
 const PARTIAL: &str = "partial";
-/// Of directories. Files have the same without the permission to execute.
+/// The mode of directories. Files get the same mode without the execute bits.
 const PRIVATE_MODE: u32 = 0o700;
 const SHARED_MODE: u32 = 0o777;
-/// A partial file that has not changed for this long has no writer.
+/// A partial file that has not changed for this long is considered abandoned by its writer.
 const ABANDONED: Duration = Duration::from_secs(3_600);
-/// A request fails after this long, and a write after the time that it needs at this rate too.
+/// The timeout of a request. A write also gets the time that its bytes need at [`WRITE_BYTES_PER_SECOND_MIN`].
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 const WRITE_BYTES_PER_SECOND_MIN: usize = 512 << 10;
-/// A listing may have millions of names.
+/// The timeout of a scan. It is long, because a listing may have millions of names.
 const SCAN_MAX: Duration = Duration::from_secs(900);
-/// The memory of the requests that were given up and still hang; each counts at least a part of it.
+/// The memory budget for requests that have timed out but whose threads still hang. Each such request counts as at
+/// least [`GIVEN_UP_BYTES_MIN`].
 const GIVEN_UP_BYTES_MAX: u32 = 64 << 20;
 const GIVEN_UP_BYTES_MIN: u32 = GIVEN_UP_BYTES_MAX / 256;
 
-/// When a request is given up, and the memory that it then holds.
+/// The timeout of a request, and the memory that its thread holds after the timeout.
 #[derive(Clone, Copy)]
 struct Limit {
     time: Duration,
@@ -62,7 +63,8 @@ impl Limit {
     }
 }
 
-/// The side of a request that waits for its thread. Once it is gone, the thread holds a share of the limit.
+/// The side of a request that waits for its thread. When the caller stops waiting, the thread is charged to the memory
+/// budget of [`GIVEN_UP_BYTES_MAX`].
 struct Caller {
     share: Arc<OnceLock<OwnedSemaphorePermit>>,
     given_up: Arc<Semaphore>,
@@ -96,7 +98,8 @@ pub(super) struct Directory {
     /// A root that has existed is not created again, because its volume may be unmounted.
     has_existed: Arc<AtomicBool>,
     given_up: Arc<Semaphore>,
-    /// Present if other programs read the files. It gives each writer of a key a partial file of its own.
+    /// Present if other programs read the files. It generates a unique name for the partial file of each writer of a
+    /// key.
     shared: Option<Rng>,
 }
 
@@ -161,7 +164,7 @@ impl Directory {
         })
     }
 
-    /// `publish` gives the whole file its name.
+    /// Writes an object to a partial file. `publish` then gives the complete file its final name.
     fn store(
         &self,
         key: &str,
@@ -183,7 +186,7 @@ impl Directory {
             }
             let written = write(&partial, &parts, mode).and_then(|()| publish(&partial, path));
             if written.is_err() {
-                // On a full volume each attempt would otherwise leave a file.
+                // The partial file is removed, because on a full volume each attempt would otherwise leave one behind.
                 let _ = fs::remove_file(&partial);
             }
             written.and_then(|()| sync_dir(parent))
@@ -196,7 +199,7 @@ impl ObjectStore for Directory {
         self.store(key, parts, |partial, path| fs::rename(partial, path))
     }
 
-    /// Unlike a rename, a hard link fails if its name exists, also over NFS.
+    /// Publishes the file with a hard link, which unlike a rename fails if the name exists, even over NFS.
     fn create(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
         self.store(key, parts, |partial, path| {
             fs::hard_link(partial, path).and_then(|()| fs::remove_file(partial))
@@ -280,7 +283,7 @@ fn parent(path: &Path) -> io::Result<&Path> {
     path.parent().ok_or_else(|| ErrorKind::InvalidInput.into())
 }
 
-/// Never creates `kept`, which may have been removed since it was checked.
+/// Creates `dir` and its parents, but never `kept`, which may have been removed since it was checked.
 fn create_dirs(dir: &Path, kept: Option<&Path>, mode: u32) -> io::Result<()> {
     if Some(dir) == kept || dir.try_exists()? {
         return Ok(());
@@ -310,7 +313,7 @@ fn write(path: &Path, parts: &[Bytes], mode: u32) -> io::Result<()> {
         start += part.len();
     }
     file.sync_data()?;
-    // Nothing reads it soon, and the logs need the page cache.
+    // The object will not be read soon, and the partition logs need the page cache.
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
     Ok(())

@@ -1,4 +1,4 @@
-//! Runs background work on threads that yield the processor to the node's own.
+//! Runs background work on low-priority threads, so that the node's other threads get the CPU first.
 
 use std::io;
 
@@ -6,12 +6,12 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::BoxFuture;
 
-/// Leaves such a thread about a tenth of a processor that another one wants.
+/// With this niceness, a thread gets about a tenth of a processor that a normal thread also wants.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 
-/// Runs `work`, and the tasks that it spawns, on `threads` threads of low priority. Dropping the future stops them,
-/// and the panic of `work` becomes the caller's. Fails if the threads cannot be started.
+/// Runs `work`, and the tasks that it spawns, on `threads` low-priority threads. Dropping the future stops them, and a
+/// panic of `work` is propagated to the caller. Fails if the threads cannot be started.
 pub async fn at_low_priority(
     name: &'static str,
     threads: usize,
@@ -33,7 +33,7 @@ pub async fn at_low_priority(
     Ok(())
 }
 
-/// Dropping a runtime would wait for its threads.
+/// Stops the runtime on drop without blocking. Dropping a runtime directly would wait for its threads.
 struct Stopped(Option<Runtime>);
 
 impl Drop for Stopped {
@@ -44,7 +44,8 @@ impl Drop for Stopped {
     }
 }
 
-/// Only Linux has a priority for each thread. It fails if that of the process is lower already.
+/// Lowers the calling thread's priority. Only Linux has per-thread priorities. The call fails harmlessly if the process
+/// already has a lower priority.
 fn lower_priority() {
     #[cfg(target_os = "linux")]
     let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Maps `items` in order on up to `threads` threads, including the caller's; in simulation only on that
-/// one. No further item is begun after an error. For use within [`super::blocking`] work.
+/// Maps `items` on up to `threads` threads, including the caller's, and returns the results in order. A simulation uses
+/// only the caller's thread. No further item is started after an error. Call it from within [`super::blocking`] work.
 pub fn map_in_parallel<T: Sync, U: Send, E: Send>(
     items: &[T],
     threads: usize,
@@ -26,7 +26,7 @@ pub fn map_in_parallel<T: Sync, U: Send, E: Send>(
     };
     let threads = if cfg!(feature = "sim") { 1 } else { threads };
     let mut results = std::thread::scope(|scope| {
-        // The other threads do the work of one that the system refuses.
+        // If a thread cannot be spawned, the other threads do its share.
         let spawn = |_| std::thread::Builder::new().spawn_scoped(scope, work).ok();
         let others: Vec<_> = (1..threads.min(items.len())).filter_map(spawn).collect();
         let mut results = work();

@@ -1,7 +1,9 @@
-//! Keeps many busy tasks out of the run queue, so that the node's own tasks never wait behind all of them (decision 0053).
+//! Limits how many busy tasks are in the run queue, so that the node's own tasks never wait behind all of them
+//! (decision 0053).
 //!
-//! After each slice of a thread's time, the task that ran last takes a turn with it through the run queue. If that queue is
-//! short, the turn is back at once. If it is long, the turns run out, and further tasks wait here, in order.
+//! Each time a thread has used up a time slice, the task that ran last takes a permit (a "turn") and yields, holding
+//! the permit until it is scheduled again. If the run queue is short, the permit is returned at once. If the queue is
+//! long, the permits run out, and further tasks wait for one here, in order.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -13,7 +15,8 @@ use tokio::sync::Semaphore;
 use super::BoxFuture;
 
 const SLICE: Duration = Duration::from_millis(2);
-/// After a poll of this length the turn rests for a tenth of it, because one message passes through several tasks.
+/// After a poll at least this long, the task sleeps for a tenth of the poll's duration while it holds its permit. A
+/// single yield would not be enough, because one message passes through several of the node's tasks.
 const LONG_POLL: Duration = Duration::from_millis(10);
 const REST_MAX: Duration = Duration::from_millis(10);
 
@@ -21,14 +24,14 @@ thread_local! {
     static USED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// The turns of a group of tasks.
+/// The permits ("turns") that a group of tasks shares.
 #[derive(Debug)]
 pub struct TimeShare {
     turns: Semaphore,
 }
 
 impl Default for TimeShare {
-    /// One turn for each worker thread that has a processor.
+    /// Creates one permit for each worker thread, but no more than there are processors.
     fn default() -> Self {
         let workers = tokio::runtime::Handle::try_current()
             .map_or(1, |runtime| runtime.metrics().num_workers());
@@ -39,7 +42,8 @@ impl Default for TimeShare {
 }
 
 impl TimeShare {
-    /// Runs one whole task of the group: a future that is not polled would keep its turn. In simulation, work takes no time and there are no turns.
+    /// Runs a task of the group. `task` must be the whole task, because a nested future that is no longer polled would
+    /// keep its permit. In simulation, work takes no time and no permits are used.
     pub async fn run<T>(&self, mut task: BoxFuture<'_, T>) -> T {
         if cfg!(feature = "sim") {
             return task.await;
@@ -64,7 +68,7 @@ impl TimeShare {
             } else {
                 USED.set(used);
                 drop(turn);
-                // The task has registered the waker.
+                // A pending task has already registered the waker, so this waits until the task is woken.
                 let mut goes_on = polled.is_ready();
                 poll_fn(|_| {
                     if std::mem::replace(&mut goes_on, true) {

@@ -50,7 +50,7 @@ impl Encoding {
         }
     }
 
-    /// The bytes of a code unit, and of the byte order mark.
+    /// The size of a code unit in bytes, which is also the size of the byte order mark.
     pub(super) const fn width(self) -> usize {
         self.line_feed().len()
     }

@@ -1,21 +1,21 @@
 //! The lines of a stream that may be text in any encoding, or binary data.
 //!
-//! The first line decides. If it is text in UTF-16 or UTF-32, every line is converted to UTF-8. Otherwise
-//! every line keeps its bytes, also if the stream happens to begin like a byte order mark.
-//! A line is returned as soon as it has arrived.
+//! The first line determines the encoding. If it is text in UTF-16 or UTF-32, every line is converted to UTF-8.
+//! Otherwise every line is returned unchanged, even if the stream happens to begin like a byte order mark. A line is
+//! returned as soon as it has arrived.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
 use super::{BOM, Encoding, NotText, is_binary, is_mostly_ascii};
 
 const BUFFER_BYTES: usize = 1 << 18;
-/// Of a longer first line, only this much decides the encoding.
+/// At most this many bytes of the first line are used to detect the encoding.
 const SAMPLE_BYTES_MAX: usize = 4096;
 
 /// Reads lines without their line ends (LF or CRLF) and without the stream's byte order mark.
 pub struct Lines<R> {
     reader: BufReader<io::Chain<io::Cursor<Vec<u8>>, R>>,
-    /// `None` keeps the bytes.
+    /// The encoding to convert from. With `None`, the bytes are returned unchanged.
     encoding: Option<Encoding>,
     has_unused_mark: bool,
     /// The lines returned so far.
@@ -101,7 +101,7 @@ fn begins_with_text(
 ) -> io::Result<bool> {
     let (width, feed) = (encoding.width(), encoding.line_feed());
     let has_feed = |sample: &[u8]| sample.chunks(width).any(|unit| unit == feed);
-    // Zero bytes in a row are no text in any encoding, so reading stops early for most binary data.
+    // A code unit of zero bytes is not text in any encoding, so reading stops early for most binary data.
     let has_nul = |sample: &[u8]| {
         let mut units = sample.chunks_exact(width);
         units.any(|unit| unit.iter().all(|byte| *byte == 0))
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn every_encoding_gives_the_same_lines() {
-        // U+010A and U+0A0A have the byte of a line feed.
+        // The encodings of U+010A and U+0A0A contain the byte of a line feed.
         let second = "M\u{fc}ller \u{10a}\u{a0a}\u{1f600}";
         let long = "x".repeat(SAMPLE_BYTES_MAX / 2 - 2) + &"\u{1f600}y".repeat(9);
         for first in ["hello", "a", &long] {

@@ -1,4 +1,4 @@
-//! One suite that every disk passes. What a disk may do at a crash is tested elsewhere.
+//! The test suite that every `Disk` implementation must pass. Crash behaviour is tested elsewhere.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_io::fs::{Disk, File, OpenMode, RealDisk, SimDisk, read_up_to};
 
-/// A disk and a directory of its own on it.
+/// A disk, and the test's own directory on it.
 struct On {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -55,7 +55,7 @@ macro_rules! suite {
             $(
                 #[tokio::test]
                 async fn $name() {
-                    // On the disk that builds are on: /tmp is often in memory.
+                    // Uses the disk of the build directory, because /tmp is often in memory.
                     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
                     let on = On { disk: Arc::new(RealDisk::new()), dir: dir.path().to_owned() };
                     super::$name(on).await;
@@ -122,7 +122,7 @@ async fn what_was_written_is_read_back(on: On) {
 
 async fn many_buffers_land_one_after_the_other(on: On) {
     let file = on.create("f");
-    // More than the platform takes in one call.
+    // These are more buffers than the platform accepts in one call.
     let bufs: Vec<_> = (0..2500u32)
         .map(|i| Bytes::copy_from_slice(&i.to_le_bytes()))
         .collect();
@@ -188,7 +188,7 @@ async fn reading_stops_at_the_end_of_the_file(on: On) {
 async fn a_resident_read_tells_the_same_as_a_read(on: On) {
     let file = on.put("f", b"0123456789");
     let mut buf = [0; 20];
-    // Just written, so it is in memory wherever that can be told.
+    // The data was just written, so it is resident on every filesystem that can report residency.
     if let Some(read) = file.read_resident(&mut buf, 2).unwrap() {
         assert_eq!(&buf[..read], b"23456789");
     } else {
@@ -230,7 +230,7 @@ async fn an_uncached_commit_replaces_cached_bytes_at_any_size_and_place(on: On) 
 async fn a_dropped_commit_still_writes(on: On) {
     let file = on.create("f");
     drop(file.commit(vec![Bytes::from_static(b"kept")], 0));
-    // A later sync waits for nothing of the sort: ask until it is there.
+    // A later sync does not wait for the dropped commit, so poll until the data is there.
     while file.len().unwrap() < 4 {
         file.sync().await.unwrap();
     }
@@ -345,7 +345,7 @@ async fn a_rename_follows_rules_about_directories(on: On) {
     let rename = |from: &str, to: &str| kind(on.disk.rename(&on.path(from), &on.path(to)));
     assert_eq!(rename("f", "empty"), Some(ErrorKind::IsADirectory));
     assert_eq!(rename("empty", "f"), Some(ErrorKind::NotADirectory));
-    // rename(2) allows both: ext4 answers ENOTEMPTY, and XFS answers EEXIST.
+    // rename(2) allows both errors: ext4 returns ENOTEMPTY, and XFS returns EEXIST.
     assert!(matches!(
         rename("empty", "full"),
         Some(ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists)
@@ -501,7 +501,7 @@ async fn files_and_directories_are_synced_together_be_they_few_or_many(on: On) {
     }
 }
 
-/// What only the real disk can show.
+/// Tests that apply only to the real disk.
 mod real_only {
     use std::os::unix::fs::PermissionsExt as _;
 
@@ -520,7 +520,7 @@ mod real_only {
         disk.open(&deep.join("f"), OpenMode::CreateOrOpen).unwrap();
         disk.open(&deep.join("g"), OpenMode::CreateNew).unwrap();
         let _lock = disk.lock_dir(&deep).unwrap();
-        // The usual umask takes nothing away that these modes have.
+        // The umask may remove permission bits, so the test only checks that no others are set.
         for name in ["f", "g", ".lock"] {
             assert_eq!(mode(&deep.join(name)) & !0o640, 0, "{name}");
         }
@@ -528,7 +528,7 @@ mod real_only {
         assert_eq!(mode(&dir.path().join("a")) & !0o750, 0);
     }
 
-    /// Bytes that this thread has asked the disk for.
+    /// The number of bytes that this thread has read from the device.
     #[cfg(target_os = "linux")]
     fn asked_for() -> u64 {
         let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap();

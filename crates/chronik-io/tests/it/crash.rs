@@ -20,13 +20,13 @@ fn write(file: &Arc<dyn File>, content: &[u8], offset: u64) {
         .unwrap();
 }
 
-/// The content, or nothing where the name is gone.
+/// The file's content, or `None` if the file does not exist.
 fn content(disk: &SimDisk, path: &str) -> Option<Bytes> {
     let file = disk.open(Path::new(path), OpenMode::Read).ok()?;
     Some(read_up_to(&*file, 0, 1 << 20).unwrap())
 }
 
-/// A file that is there, with its name and content durable.
+/// Creates a file whose directory entry and content are durable.
 async fn durable(disk: &SimDisk, path: &str, content: &[u8]) -> Arc<dyn File> {
     let file = create(disk, path);
     write(&file, content, 0);
@@ -66,7 +66,7 @@ async fn what_was_not_synced_is_sometimes_kept_and_sometimes_lost() {
         let found = content(&disk, "/f").unwrap();
         seen.insert((found.len(), found.first().copied()));
     }
-    // Nothing, the first alone, the second alone (over a hole), both.
+    // The outcomes are: neither write, only the first, only the second (after a hole), and both.
     let expected = [(0, None), (512, Some(1)), (1024, Some(0)), (1024, Some(1))];
     assert_eq!(seen, BTreeSet::from(expected));
 }
@@ -249,7 +249,8 @@ async fn a_rename_between_directories_happens_in_both_or_in_neither() {
         disk.rename(Path::new("/a/f"), Path::new("/b/f")).unwrap();
         create(&disk, "/a/younger");
         if seed % 3 == 0 {
-            // Either directory's sync settles the rename, and what came before it in the other.
+            // Syncing either directory makes the rename durable, together with the earlier changes in the other
+            // directory.
             disk.sync_dir(Path::new(if seed % 2 == 0 { "/a" } else { "/b" }))
                 .await
                 .unwrap();
@@ -330,7 +331,7 @@ async fn handles_and_incarnations_from_before_a_crash_are_dead() {
         never(file.sync()).await;
         never(file.commit(vec![], 0)).await;
         never(old.sync_dir(Path::new("/"))).await;
-        // Destructors of the dead touch nothing of the living.
+        // Dropping the old incarnation's handles does not affect the new incarnation.
         drop((file, lock, old));
         let second = new.lock_dir(Path::new("/")).unwrap_err();
         assert_eq!(second.kind(), ErrorKind::WouldBlock);
@@ -368,7 +369,7 @@ async fn the_same_seed_leaves_the_same_disk() {
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_stops_at_any_operation_and_keeps_what_was_promised() {
-    /// Writes records one after the other; says how many were promised.
+    /// Commits records one after the other, and counts the completed commits in `promised`.
     async fn workload(disk: &SimDisk, promised: &std::cell::Cell<u8>) -> std::io::Result<()> {
         let path = Path::new("/log");
         let file = disk.open(path, OpenMode::CreateOrOpen)?;
@@ -394,7 +395,8 @@ async fn a_disk_stops_at_any_operation_and_keeps_what_was_promised() {
                 result = workload(&disk, &promised) => result.is_ok(),
             };
             if finished {
-                // Open, sync of the directory, five commits of two operations each, rename.
+                // The operations are: the open, the directory sync, five commits of two operations each, and the
+                // rename.
                 assert_eq!((disk.ops(), ops), (13, 14));
                 assert!(outcomes.len() > 10, "{outcomes:?}");
                 return;
@@ -422,7 +424,7 @@ async fn thousands_of_small_unsynced_appends_cost_little() {
     }
     let appended = begun.elapsed();
     disk.crash(&Rng::seeded(1));
-    // Ten and a hundred times what it takes on a slow machine; quadratic work takes far longer.
+    // The limits are ten and a hundred times what a slow machine needs. Quadratic work takes far longer.
     assert!(appended < Duration::from_millis(500), "{appended:?}");
     assert!(begun.elapsed() < Duration::from_secs(2));
 }

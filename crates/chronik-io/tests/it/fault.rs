@@ -1,4 +1,4 @@
-//! Faults of the simulated disk: how each looks to the caller, and what it leaves behind.
+//! Faults of the simulated disk: the error that each one causes, and the state that it leaves behind.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -39,7 +39,7 @@ async fn a_failed_sync_drops_what_it_covered_though_it_stays_readable() {
     write(&file, b"new", 0).unwrap();
     assert_eq!(errno(file.sync().await), EIO);
     assert_eq!(content(&file), "new");
-    // As on Linux the pages are clean now: the next sync has nothing to do, and says so.
+    // As on Linux, the pages are now clean, so the next sync has nothing to write and succeeds.
     file.sync().await.unwrap();
     assert_eq!(content(&file), "new");
     disk.evict("*");
@@ -152,12 +152,12 @@ fn a_full_disk_takes_what_fits_and_recovers_when_there_is_room() {
     assert_eq!(two.len().unwrap(), 40);
     let space = disk.space(Path::new("/")).unwrap();
     assert_eq!((space.available, space.total), (0, 100));
-    // What is there can be overwritten, and a cut gives room back.
+    // Existing bytes can be overwritten, and truncation frees space.
     write(&one, &[3; 60], 0).unwrap();
     two.set_len(10).unwrap();
     write(&one, &[4; 30], 60).unwrap();
     assert!(write(&one, &[4; 1], 90).is_err());
-    // An unlinked file takes room until it is closed.
+    // An unlinked file uses space until it is closed.
     disk.remove_file(Path::new("/2")).unwrap();
     assert!(write(&one, &[4; 1], 90).is_err());
     drop(two);
@@ -267,7 +267,7 @@ async fn counters_tell_what_was_asked_of_each_file_even_when_it_is_gone() {
     let seen = disk.counters("/journal");
     let expected = Counters {
         bytes_read_ahead: 0,
-        // The second one met the end of the file.
+        // The second read hit the end of the file.
         reads: 2,
         bytes_read: 5,
         writes: 1,

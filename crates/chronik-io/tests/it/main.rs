@@ -1,5 +1,5 @@
-//! The seam's promises, checked from outside: both disks by one suite, the simulated disk's
-//! crashes and faults, and sockets of either world.
+//! Integration tests of the I/O layer: one suite for both disks, the simulated disk's crashes and faults, and real and
+//! simulated sockets.
 
 mod conformance;
 mod crash;

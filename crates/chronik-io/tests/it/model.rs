@@ -1,8 +1,8 @@
-//! Random work, a crash, and a naive account of what may be left.
+//! Runs random operations and a crash, and compares the result with a naive model of what may survive.
 //!
-//! The account knows nothing of sectors' versions or of prefixes: per file it keeps every content
-//! since the last sync, and per directory every set of names since the last one. Whatever is left
-//! must be made of those. It is kept by other means than the disk's own and errs to allow more.
+//! The model has no notion of sector versions or prefixes. For each file it keeps every content since the last sync,
+//! and for each directory every set of names since the last sync. The state after a crash must be composed of these
+//! versions. The model is independent of the disk's implementation, and errs towards allowing more.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ enum Op {
     Sync {
         file: u8,
     },
-    /// The write between a sync's call and its end.
+    /// A write between the start of a sync and its completion.
     SyncAround {
         file: u8,
         offset: u16,
@@ -65,12 +65,12 @@ fn ops(with_lengths: bool) -> impl Strategy<Value = Vec<Op>> {
     proptest::collection::vec(op, 1..60)
 }
 
-/// Files by number in order of creation; names by what they point to.
+/// The model of the disk. Files are numbered in order of creation, and names map to these numbers.
 #[derive(Default)]
 struct Account {
-    /// Each content since the last sync, that one first.
+    /// For each file, every content since its last sync, starting with the synced one.
     contents: Vec<Vec<Vec<u8>>>,
-    /// Each set of names since the directory's last sync, that one first.
+    /// Every set of names since the directory's last sync, starting with the synced one.
     names: Vec<BTreeMap<u8, usize>>,
 }
 
@@ -110,7 +110,7 @@ impl Account {
         self.contents[id].push(content);
     }
 
-    /// Whether `found` can be left of file `id`.
+    /// Checks that a crash may leave file `id` with the content `found`.
     fn allows(&self, id: usize, found: &[u8], exact_sectors: bool) -> Result<(), String> {
         let versions = &self.contents[id];
         let longest = versions.iter().map(Vec::len).max().unwrap();
@@ -142,7 +142,7 @@ fn read(file: &dyn File) -> Vec<u8> {
     read_up_to(file, 0, 1 << 16).unwrap().to_vec()
 }
 
-/// A write whose bytes tell which one it was.
+/// Returns the data for a write. Its byte value identifies the write.
 fn bytes_of(stamp: &mut u8, len: u16) -> Bytes {
     *stamp = stamp.wrapping_add(1).max(1);
     Bytes::from(vec![*stamp; usize::from(len)])
@@ -217,7 +217,7 @@ async fn run(ops: Vec<Op>, seed: u64, exact_sectors: bool) -> Result<(), TestCas
             Op::Kill => disk.kill(),
         }
     }
-    // Before the crash everything is as it was left.
+    // Before the crash, every file has its latest content.
     for (name, id) in account.present() {
         let file = disk.open(&path(*name), OpenMode::Read).unwrap();
         prop_assert_eq!(&read(&*file), account.contents[*id].last().unwrap());
@@ -256,7 +256,7 @@ async fn run(ops: Vec<Op>, seed: u64, exact_sectors: bool) -> Result<(), TestCas
         why
     );
 
-    // And what is left after a crash is durable: another one changes nothing.
+    // The state after a crash is durable, so a second crash changes nothing.
     disk.crash_losing_unsynced();
     for (name, content) in found {
         let file = disk.open(&path(name), OpenMode::Read).unwrap();

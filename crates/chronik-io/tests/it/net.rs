@@ -1,9 +1,9 @@
-//! One conversation that both kinds of socket carry.
+//! An echo exchange over both real and simulated sockets.
 
 use chronik_io::net;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// Answers one connection with what it says.
+/// Accepts one connection and echoes its message.
 async fn serve(listener: net::TcpListener) -> std::io::Result<()> {
     let (stream, _peer) = listener.accept().await?;
     stream.set_nodelay(true)?;
@@ -14,7 +14,7 @@ async fn serve(listener: net::TcpListener) -> std::io::Result<()> {
     writer.shutdown().await
 }
 
-/// Says something and checks the answer.
+/// Sends a message and checks the echo.
 async fn ask(addr: &str) -> std::io::Result<()> {
     let mut stream = net::connect(addr).await?;
     assert_eq!(
@@ -50,7 +50,7 @@ mod real {
 
     #[tokio::test]
     async fn an_ipv6_address_in_brackets_is_bound_and_connected_to() {
-        // Containers often have no IPv6 at all; the parsing is tested without.
+        // Containers often have no IPv6 at all. A unit test covers the address parsing without it.
         if net::bind("[::1]:0").await.is_ok() {
             converse("[::1]", "[::1]").await;
         }

@@ -1,4 +1,4 @@
-//! What a panic does to a real process. Each test runs itself again as a child, which panics.
+//! How a panic affects a real process. Each test runs itself again in a child process, which panics.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use chronik_io::{Env, task};
 
 const IN_CHILD: &str = "PANIC_TEST_CHILD";
 
-/// Runs `work` in a child process that is set up as a node is; its exit code and standard error.
+/// Runs `work` in a child process that is set up like a node. Returns the child's exit code and standard error.
 fn in_child(work: impl Future<Output = ()>) -> (Option<i32>, String) {
     if std::env::var_os(IN_CHILD).is_some() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -57,7 +57,7 @@ fn a_panic_of_blocking_work_under_a_read_lock_exits_with_code_6() {
 #[test]
 fn a_panic_of_a_background_task_exits_with_code_6() {
     let (code, stderr) = in_child(async {
-        // Isolated work that ran before on the same worker leaves nothing behind.
+        // Isolated work that ran earlier on the same worker must not leave the thread marked as isolated.
         let task = tokio::spawn(async {
             task::isolated(async {}).await;
             panic!("broken invariant")

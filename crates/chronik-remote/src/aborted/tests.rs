@@ -1,4 +1,4 @@
-//! What responses list for footers with repeated entries and missing markers.
+//! Tests the aborted transactions in a response when footers have duplicate entries or markers are missing.
 
 use chronik_protocol::{
     BatchBuilder, Codec, ProducerStamp, marker_batch, rewrite_base_offset_and_epoch,
@@ -17,7 +17,8 @@ pub(crate) fn aborted(producer: i64, first: i64, last: i64) -> Aborted {
     }
 }
 
-/// One batch per word from offset `base` on: `1` is a record of producer 1, `1a` its abort and `1c` its commit.
+/// Builds one batch per word, starting at offset `base`: `1` is a record of producer 1, `1a` its abort marker and `1c`
+/// its commit marker.
 pub(crate) fn batches(base: i64, words: &str) -> Bytes {
     let mut all = Vec::new();
     for (offset, word) in (base..).zip(words.split(' ')) {
@@ -52,7 +53,7 @@ pub(crate) fn batches(base: i64, words: &str) -> Bytes {
     all.into()
 }
 
-/// The number of batches in the response, and its list.
+/// Returns the number of batches in the response, and its list of aborted transactions.
 fn respond(footer: &[Aborted], base: i64, words: &str) -> (usize, Vec<Aborted>) {
     let mut batches = batches(base, words);
     let listed = AbortedSet::new(footer.to_vec()).list_for(&mut batches);

@@ -1,6 +1,6 @@
-//! The second copies of the objects that the restore of every topic reads: catalogs, indexes and group offsets.
+//! The second copies of the objects that every restore depends on: catalogs, indexes and group offsets.
 //!
-//! A copy is written after its object and deleted before it. Below feature level 17 there are none.
+//! A copy is written after its original and deleted before it. There are no copies below feature level 17.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use super::{Archive, ArchiveError, Cause};
 use crate::object::{Folder, Object, Version, seal};
 
 impl Archive {
-    /// Reads both copies from now on, and notes each damaged one for which the other has served.
+    /// Makes reads fetch both copies, and record a damaged copy whenever the other one is intact.
     #[must_use]
     pub fn noting_damaged_copies(mut self) -> Self {
         self.damaged_copies = Some(Arc::default());
         self
     }
 
-    /// Those that were noted so far.
+    /// The damaged copies that have been recorded so far.
     #[must_use]
     pub fn damaged_copies(&self) -> Vec<ArchiveError> {
         self.damaged_copies
@@ -46,7 +46,7 @@ impl Archive {
         self.put_parts(&key, vec![seal(&key, object)]).await
     }
 
-    /// Whether a version can be read, and with `has_copy` its second copy too.
+    /// Whether a version can be read. With `has_copy`, its second copy must be readable too.
     pub async fn is_intact<T: Object>(
         &self,
         folder: Folder,

@@ -1,4 +1,4 @@
-//! Which parts are loaded, waited for and displaced.
+//! Tests which parts are loaded, waited for and displaced.
 
 use chronik_types::{PartitionId, TopicId, Uuid};
 
@@ -22,7 +22,7 @@ fn at(millis: u64) -> Instant {
     Instant::from_nanos(millis * 1_000_000)
 }
 
-/// Ten offsets in 1 MiB.
+/// Loads a part of ten offsets and 1 MiB. Returns whether it was admitted.
 fn load(cache: &mut Cache<()>, key: PartKey, now: Instant) -> bool {
     let is_admitted = cache.admit(key, key.offset.plus(10), MIB, now);
     match is_admitted {

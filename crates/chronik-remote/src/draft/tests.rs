@@ -1,4 +1,4 @@
-//! What a leader publishes after retention, compaction and a loss of records.
+//! Tests what a leader publishes after retention, compaction and a loss of records.
 
 use super::*;
 
@@ -33,7 +33,7 @@ fn compacted(end: i64, removal: i64) -> LogView {
     }
 }
 
-/// Offsets 0 to 10 of epoch 1, and 10 to 20 of epoch 2.
+/// A published draft with offsets 0 to 10 in epoch 1, and 10 to 20 in epoch 2.
 fn published(log: &LogView) -> Draft {
     let mut draft = Draft::new(log);
     for chunk in [chunk(0, 10, 1), chunk(10, 20, 2)] {
@@ -43,7 +43,7 @@ fn published(log: &LogView) -> Draft {
     draft
 }
 
-/// `epochs` are the log's, each with its first offset.
+/// Resumes from the manifest of `published`. `epochs` lists the log's leader epochs, each with its first offset.
 fn resume(log: &LogView, epochs: &[(i32, i64)]) -> Resumed {
     let epoch_at = |offset: Offset| {
         let found = epochs.iter().rfind(|(_, start)| *start <= offset.get());
@@ -154,7 +154,7 @@ fn a_manifest_stays_small_with_many_chunks() {
     );
 }
 
-/// The number of chunks to merge, in a draft of chunks with these sizes in KiB.
+/// Returns how many chunks are merged in a draft whose chunks have these sizes in KiB.
 fn merged(sizes: &[u64]) -> Option<usize> {
     let mut draft = Draft::new(&log(0, 0));
     for (base, kib) in (0..).zip(sizes) {

@@ -1,4 +1,4 @@
-//! When an eviction asks for a manifest, and what it then drops.
+//! Tests when an eviction requests a manifest, and which records it then drops.
 
 use super::*;
 use crate::upload::tests::{Leader, SETTINGS};
@@ -20,7 +20,7 @@ impl Evictor {
         }
     }
 
-    /// All records are due.
+    /// Returns the next check, with all records due for eviction.
     fn next_check(&mut self) -> Option<EvictionCheck> {
         let view = &self.leader.view;
         let view = EvictionView {

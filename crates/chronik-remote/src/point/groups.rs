@@ -10,22 +10,23 @@ use crate::archive::{ArchiveError, Cause, REQUESTS_AT_ONCE};
 use crate::object::Folder;
 use crate::offsets::{GroupOffsets, Snapshot};
 
-/// What a restore brings back of the groups.
+/// The group offsets that a restore recovers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Offsets {
-    /// In no order.
+    /// The groups, in no particular order.
     pub groups: Vec<GroupOffsets>,
-    /// Whether some are newer than was asked for, because the older ones have left the restore window.
+    /// Whether some offsets are newer than requested, because the older snapshots have left the restore window.
     pub are_too_new: bool,
-    /// The snapshots that were passed over for older ones, or for none.
+    /// The damaged snapshots that were skipped. An older snapshot is used instead, if there is one.
     pub damaged: Vec<ArchiveError>,
 }
 
 impl Backup {
-    /// The offsets that were committed before `covered`, so that the restored partitions have whatever the
-    /// groups produced from the records before them.
+    /// Returns the offsets that were committed before `covered`. The restored partitions then contain everything that
+    /// the groups produced from the records below these offsets.
     ///
-    /// A later snapshot gives the offsets that a group did not have yet, and those that were set back since.
+    /// A later snapshot supplies the offsets that a group had not committed yet, and the offsets that were reset to a
+    /// lower value since.
     pub async fn offsets(&self, covered: Timestamp) -> Result<Offsets, ArchiveError> {
         let listed = self.archive.list("groups").await?;
         let shards = listed.into_iter().map(PartitionId::new);
@@ -49,7 +50,8 @@ impl Backup {
         let folder = Folder::Groups(shard);
         let mut offsets = Offsets::default();
         let mut versions = self.versions(folder).await?;
-        // A former coordinator's index may name one that was swept.
+        // A former coordinator's index may name a snapshot that has been swept, so a named snapshot counts only if it
+        // is newer than the listed ones.
         let named = self.snapshots.get(&shard).copied();
         versions.extend(named.max(versions.last().copied()));
         let damaged = &mut offsets.damaged;
@@ -93,7 +95,7 @@ impl Backup {
     }
 }
 
-/// The earlier snapshot, with the positions that only the later one has, and its lower offsets.
+/// Merges two snapshots. Where both have an offset for a group and partition, the lower one is kept.
 fn merged(mut earlier: Snapshot, later: Snapshot) -> Snapshot {
     let mut groups = BTreeMap::<String, GroupOffsets>::new();
     for mut group in earlier.groups.drain(..).chain(later.groups) {

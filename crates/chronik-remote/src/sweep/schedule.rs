@@ -1,15 +1,16 @@
-//! When a leader sweeps its partition, and whether it may delete what the sweep has found. No I/O.
+//! Decides when a leader sweeps its partition, and whether it may delete the garbage that the sweep has found. No I/O.
 //!
 //! ```text
 //! idle ─ the horizon has moved ─► list ─ take the claim ─ examine ─┬─► ask the upload for a manifest, idle
 //!                                                                  └─► fence ─ confirm the leadership ─ delete, idle
 //! ```
-//! Keeps I18: a leader deletes only after it has stored a manifest, and has confirmed that it still led then. So
-//! every later leader continues that manifest, and none had uploaded a chunk of the listing. A leader that cannot store
-//! one deletes only what the manifest that it continues has dropped.
+//! Maintains I18: a leader deletes only after it has stored a manifest, and has confirmed that it was still the leader
+//! at that time. So every later leader continues from that manifest, and no later leader has uploaded a listed chunk. A
+//! leader that cannot store a manifest deletes only the objects that were already dropped from the manifest that it
+//! continues.
 //!
-//! Absent: a manifest that lands after a greater one may name deleted chunks. Only a restore of a time between the
-//! two reads it, and fails.
+//! Absent: protection for a manifest that reaches the store after a higher version. It may name deleted chunks. Only a
+//! restore to a time between the two versions reads it, and that restore fails.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ use super::PartitionSweep;
 use crate::backoff::Backoff;
 use crate::upload::{Claim, Upload};
 
-/// A sweep that keeps failing is repeated after at most this many intervals, because it reads many manifests.
+/// The longest pause between attempts of a failing sweep, in intervals. It is long, because a sweep reads many
+/// manifests.
 const PAUSE_INTERVALS_MAX: u32 = 16;
 
 /// The pauses between the attempts of a sweep.
@@ -35,14 +37,14 @@ pub fn repeated_error(backoff: &Backoff) -> Option<&str> {
     backoff.error().filter(|_| backoff.failures() > 1)
 }
 
-/// What follows from the findings of a sweep.
+/// The action to take after a sweep has examined a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SweepDecision {
     /// The upload must store a manifest first, and then the sweep is repeated.
     Postpone,
-    /// Another node leads, and sweeps.
+    /// Another node is the leader, and is responsible for the sweep.
     Skip,
-    /// The garbage goes once [`PartitionSweep::may_delete`] says so.
+    /// The garbage is deleted once [`PartitionSweep::may_delete`] allows it.
     Delete,
 }
 
@@ -51,43 +53,47 @@ pub enum SweepDecision {
 pub enum SweepEnd {
     /// Nothing more expires before the horizon reaches `next`.
     Done {
-        /// That of the sweep.
+        /// The horizon that the sweep used.
         horizon: Timestamp,
         /// See [`PartitionSweep::next`].
         next: Timestamp,
     },
-    /// It is repeated after an interval.
+    /// The sweep is repeated after an interval.
     Postponed,
-    /// The store lacks an evicted chunk. The sweep is repeated with growing pauses, to find any further ones.
+    /// An evicted chunk is missing from the store. The sweep is repeated with growing pauses, to find any further
+    /// missing chunks.
     Lost,
 }
 
-/// The sweeps of one partition, for as long as this node leads it without a break.
+/// The sweep schedule of one partition, for as long as this node leads it continuously.
 #[derive(Debug)]
 pub struct SweepSchedule {
     interval: Duration,
     not_before: Instant,
-    /// The horizon of the last complete sweep, and the one at which the next is due.
+    /// The horizon of the last complete sweep, and the horizon at which the next sweep is due.
     swept: Option<(Timestamp, Timestamp)>,
     is_running: bool,
     backoff: Backoff,
 }
 
 impl PartitionSweep {
-    /// `epoch` is the leader epoch, if this node still leads.
+    /// Whether this node still leads, and the newest manifest is not from a later leader. `epoch` is the leader epoch
+    /// if the node still leads.
     fn is_own(&self, epoch: Option<LeaderEpoch>) -> bool {
         let newest = self.newest.map_or(0, |version| i64::from(version.epoch));
         epoch.is_some_and(|epoch| newest <= epoch.get().into())
     }
 
-    /// Asks the upload for what must come before any deletion. `claim` is the one that was examined.
+    /// Decides whether to delete, and requests any manifest or repair from the upload that must come first. `claim`
+    /// must be the claim that the sweep examined.
     pub fn decide(
         &self,
         upload: &mut Upload,
         claim: &Claim,
         epoch: Option<LeaderEpoch>,
     ) -> SweepDecision {
-        // Without a manifest of this leader, a late write of an earlier one could become the greatest.
+        // Until this leader has stored a manifest, a delayed write of an earlier leader could still become the highest
+        // version.
         let lacks_own =
             self.newest < claim.own || (claim.own.is_none() && !self.garbage.is_empty());
         match self.damage {
@@ -101,7 +107,7 @@ impl PartitionSweep {
         SweepDecision::Postpone
     }
 
-    /// How a sweep by this horizon ends once its garbage is deleted.
+    /// The outcome of a sweep with this horizon, once its garbage is deleted.
     #[must_use]
     pub const fn end(&self, horizon: Timestamp) -> SweepEnd {
         let next = self.next;
@@ -111,7 +117,8 @@ impl PartitionSweep {
         }
     }
 
-    /// `confirmed` is the leader epoch, if this node leads by metadata that was confirmed a fence after the claim.
+    /// Whether the garbage may be deleted. `confirmed` is the leader epoch if this node is the leader according to
+    /// metadata that was confirmed at least the fence time after the claim was taken.
     #[must_use]
     pub fn may_delete(&self, confirmed: Option<LeaderEpoch>) -> bool {
         self.is_own(confirmed) || BrokenVariant::SweepsWithoutLeadership.is_active()
@@ -119,8 +126,8 @@ impl PartitionSweep {
 }
 
 impl SweepSchedule {
-    /// For a partition that this node leads from `now` on. The last writes of the previous leader have an interval
-    /// to land.
+    /// Creates the schedule for a partition that this node leads from `now` on. The first sweep waits an interval, so
+    /// that the previous leader's last writes can reach the store.
     #[must_use]
     pub fn new(interval: Duration, now: Instant) -> Self {
         Self {
@@ -134,7 +141,7 @@ impl SweepSchedule {
 
     /// Returns whether the caller must run a sweep now.
     pub fn begin(&mut self, upload: &Upload, now: Instant, horizon: Timestamp) -> bool {
-        // A clock that is corrected moves the horizon back.
+        // The horizon can also move back, when a clock is corrected.
         let has_moved = |(last, next)| horizon < last || (horizon > last && horizon >= next);
         let is_due = !self.is_running
             && now >= self.not_before
@@ -147,7 +154,7 @@ impl SweepSchedule {
         is_due
     }
 
-    /// The sweep has ended.
+    /// Records the result of a sweep.
     pub fn on_ended(&mut self, now: Instant, end: Result<SweepEnd, String>) {
         assert!(std::mem::take(&mut self.is_running), "no sweep was begun");
         self.not_before = now + self.interval;
@@ -166,7 +173,7 @@ impl SweepSchedule {
         self.check_invariants();
     }
 
-    /// The store responds again after an outage, so a sweep that has failed need not wait.
+    /// Records that the store responds again after an outage, so that a failed sweep is retried at once.
     pub fn on_store_recovered(&mut self) {
         if self.backoff.error().is_some() {
             self.backoff.end_pause();
@@ -174,12 +181,12 @@ impl SweepSchedule {
         }
     }
 
-    /// The store was replaced, so it may have any garbage.
+    /// Forgets the last sweep, because the store was replaced and the new one may contain garbage.
     pub const fn forget_store(&mut self) {
         self.swept = None;
     }
 
-    /// Why the last two sweeps have failed.
+    /// The last error, if at least two sweeps in a row have failed.
     #[must_use]
     pub fn error(&self) -> Option<&str> {
         repeated_error(&self.backoff)

@@ -1,4 +1,4 @@
-//! What a sweep keeps. The simulation has it race with uploads.
+//! Tests which objects a sweep keeps. Races with uploads are tested in the simulation.
 
 mod large;
 
@@ -16,7 +16,7 @@ async fn sweep(archive: &Archive, horizon: i64) -> Sweep {
     Sweep::after_mark(archive, Horizon { time, now })
 }
 
-/// Has one offset, which is also its suffix.
+/// Stores a chunk with a single offset, which is also used as its suffix.
 async fn chunk(archive: &Archive, offset: u8) -> Entry {
     let mut chunk = ChunkBuilder::new(Offset::new(offset.into()), offset.into());
     chunk.push(empty_batch(offset.into()), []);
@@ -35,7 +35,7 @@ async fn examine(sweep: &Sweep, own: Option<Version>, unpublished: &[u64]) -> Pa
         .unwrap()
 }
 
-/// Each object as the first letter of its kind and its sequence or offset.
+/// Formats each object as the first letter of its kind, followed by its sequence or offset.
 fn short(garbage: &Garbage) -> String {
     let manifests = garbage
         .manifests

@@ -1,4 +1,5 @@
-//! The decisions of an upload that has a draft: what to drop from it, and when to store chunks and the manifest.
+//! The decisions of an upload in the drafting state: what to drop from the draft, and when to store chunks and the
+//! manifest.
 
 use std::sync::Arc;
 
@@ -39,7 +40,8 @@ impl Upload {
             return Ok(Some(step));
         }
         let draft = self.state.draft_mut();
-        // A replacement must find the chunk that follows it.
+        // No page is stored during a replacement, because the replacement must find the chunk that follows it in the
+        // manifest itself.
         let page = draft.full_page(self.settings.sizes);
         if let Some(page) = page.filter(|_| self.replacement.is_none()) {
             return Ok(Some(Step::StorePage(page)));
@@ -74,9 +76,9 @@ impl Upload {
         Ok(None)
     }
 
-    /// Once per round, after its manifest.
+    /// Returns the step that merges small chunks, if any. It is called once per round, after the round's manifest.
     fn merge(&mut self, view: &PartitionView) -> Option<Step> {
-        // Without a sweep the merged chunk would only be a second copy.
+        // Without a sweep the small chunks are never deleted, so merging would only duplicate them.
         if !view.is_swept || self.replacement.is_some() {
             return None;
         }
@@ -85,7 +87,7 @@ impl Upload {
         Some(Step::Merge(run, draft.manifest().log_start))
     }
 
-    /// Drops what the log has deleted, and begins anew where the chunks differ too much from the log.
+    /// Drops the records that the log has deleted, and restarts the upload if the chunks differ too much from the log.
     fn follow_log(&mut self, view: &PartitionView) {
         let draft = self.state.draft_mut();
         let log = &view.log;
@@ -107,8 +109,8 @@ impl Upload {
         self.effects.push(Effect::LowerRemovalHold(hold));
     }
 
-    /// The records are uploaded as in a first backup, so the status and a restore say that it is not finished, and a
-    /// new leader continues it.
+    /// Uploads the records of a damaged object again. This works like a first backup: the status and a restore report
+    /// the backup as incomplete, and a new leader continues the repair.
     fn repair(&mut self, view: &PartitionView, damaged: Entry) {
         let draft = self.state.draft_mut();
         let log = &view.log;
@@ -121,7 +123,8 @@ impl Upload {
                     return;
                 }
             }
-            // `end` stays: another replica may have evicted more, so this manifest must never get shorter.
+            // `self.end` is not lowered: another replica may have evicted more records, so the manifest must never get
+            // shorter.
             self.state = State::Cutting(Box::new(draft.clone()), offset.max(log.start));
         } else {
             draft.discard_from(offset, log);
@@ -134,7 +137,7 @@ impl Upload {
         self.backlog_end = view.high_watermark;
     }
 
-    /// Notes the latest sample whose records the draft has.
+    /// Records the latest sample whose records are all in the draft.
     pub(super) fn note_reached(&mut self, present: Option<Sample>) {
         let position = self.state.draft_mut().position();
         let samples = self.goals.iter().copied().chain(present);
@@ -148,19 +151,20 @@ impl Upload {
         self.end.max(self.first_manifest_end.unwrap_or(self.end))
     }
 
-    /// Whether the draft has as much as the stored manifest, and for a compacted log every key.
+    /// Whether the draft reaches at least as far as the stored manifest and, for a compacted log, has every key.
     pub(super) fn is_publishable(&self, view: &PartitionView) -> bool {
         let Some(position) = self.state.draft().map(Draft::position) else {
             return false;
         };
-        // A running compaction may have removed values for any record below the last stable offset. So may that of the
-        // leader from which this replica has copied its log, beyond its own cleaner offset.
+        // A running compaction may have removed old values because of any record below the last stable offset. The same
+        // holds for compactions on the leader from which this replica fetched its log, even beyond this replica's
+        // cleaner offset. So a compacted log must be read to its end.
         let may_lack_values = view.log.is_compacted || view.log.cleaned > view.log.start;
         position >= self.manifest_end_min().max(view.log.cleaned)
             && (self.progress.is_at_end || !may_lack_values)
     }
 
-    /// Returns the manifest unless the stored one has the same records.
+    /// Returns the manifest to publish if one is due, unless the stored manifest has the same records.
     fn publish_if_due(&mut self, view: &PartitionView) -> Option<Publication> {
         let position = self.state.draft_mut().position();
         let is_reached = |goal: &Sample| goal.offset <= position;
@@ -168,7 +172,7 @@ impl Upload {
         let is_reachable = |goal: &Sample| goal.offset <= view.last_stable_offset;
         self.wants_manifest |= has_goal || self.goals.first().is_some_and(is_reachable);
         let has_read = self.progress.has_read;
-        // A goal that was sampled after the last read needs another.
+        // A goal that was sampled after the last read requires another read.
         let has_reachable_goals =
             (self.goals.iter()).all(|goal| is_reached(goal) || !is_reachable(goal));
         let is_done = position >= view.last_stable_offset
@@ -194,13 +198,13 @@ impl Upload {
         })
     }
 
-    /// The store's greatest manifest has the draft's records.
+    /// Records that the newest manifest in the store has all of the draft's records.
     pub(super) fn on_current(&mut self, covers: Option<Timestamp>, is_done: bool) {
         self.end = self.state.draft_mut().position();
         self.first_manifest_end = None;
         let end = self.end;
         let goals = self.goals.len();
-        // A goal that was sampled meanwhile is covered by the next decision.
+        // A goal that was sampled in the meantime is kept, so that the next decision covers it.
         let covered = covers.or(self.covered);
         (self.goals).retain(|goal| goal.offset > end || Some(goal.time) > covered);
         if let Some(time) = covers {

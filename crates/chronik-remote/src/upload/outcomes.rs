@@ -12,7 +12,7 @@ use crate::view::{PartitionView, TieringState};
 const GROWTH: u64 = 16;
 
 impl Upload {
-    /// The step of a track has ended.
+    /// Handles the outcome of a track's step.
     pub fn on_step_ended(
         &mut self,
         view: &PartitionView,
@@ -37,7 +37,7 @@ impl Upload {
         self.check_invariants();
     }
 
-    /// The step of a track has ended while the partition was not this node's to back up.
+    /// Handles a step that ended while this node was not responsible for the partition's backup.
     pub fn on_step_dropped(&mut self, track: Track) {
         if track == Track::Main {
             self.running = None;
@@ -53,7 +53,7 @@ impl Upload {
         outcome: Outcome,
     ) -> Result<(), String> {
         match (step, outcome) {
-            // The error stays: the manifest may lack what it lacked before.
+            // The previous error is not cleared, because the manifest may still have the defect that caused it.
             (Step::ReadManifest, Outcome::Manifest(stored)) => {
                 return self.on_manifest_read(view, stored);
             }
@@ -79,7 +79,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Returns the error to report.
+    /// Handles a failed step. Returns the error to report, if any.
     fn on_failure(&mut self, step: &Step, failure: Failure) -> Result<(), String> {
         match (step, failure) {
             (_, Failure::Overtaken) => {}
@@ -88,9 +88,9 @@ impl Upload {
                 self.request_repair(chunk);
                 self.request_records();
             }
-            // The next round tries again.
+            // A failed merge is retried in the next round.
             (Step::Merge(..), Failure::Refused(_) | Failure::Other(_)) => self.is_refused = false,
-            // The page then expires as a whole.
+            // Without its list of chunks, the page can only expire as a whole.
             (Step::ReadPage(entry), Failure::Other(_)) if self.state.draft().is_some() => {
                 self.first_page = Some((*entry, None));
             }
@@ -106,7 +106,7 @@ impl Upload {
     fn on_chunks_stored(&mut self, view: &PartitionView, stored: StoredChunks) {
         self.note_growth(view);
         let draft = self.state.draft_mut();
-        // Compaction may have removed a tombstone before it was read.
+        // The chunks are discarded, because compaction may have removed a tombstone before the upload read it.
         if draft.is_stale(&view.log) {
             return;
         }

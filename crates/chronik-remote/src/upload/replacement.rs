@@ -1,11 +1,12 @@
-//! Uploads a compacted log anew while the manifests go on with its new records.
+//! A replacement uploads a compacted log again from its start, while the regular manifests continue to add its new
+//! records.
 //!
 //! ```text
 //! draft        ├─ old chunks ──────────────┼─ chunks of the rounds meanwhile ─┤
 //! replacement  ├─ from the compacted log ──┤ upto
 //! ```
-//! Keeps I18: the removal offset is held at the replacement's position, and the joined list is published only at the
-//! last stable offset. Absent: progress that outlives a change of leader.
+//! Maintains I18: the removal offset is held at the replacement's position, and the joined list of chunks is published
+//! only once it reaches the last stable offset. Absent: progress that survives a change of leader.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +18,17 @@ use crate::draft::Draft;
 use crate::manifest::Entry;
 use crate::view::{PartitionView, TieringState};
 
-/// After this many failures in a row, which take about an hour, a replacement is given up for an interval. It would
-/// otherwise keep tombstones for ever.
+/// After this many consecutive failures, which take about an hour, a replacement is abandoned and not restarted for an
+/// interval. It would otherwise prevent the removal of tombstones for ever.
 const FAILURES_MAX: u32 = 120;
 
 #[derive(Debug)]
 pub(super) struct Replacement {
     pub(super) id: u64,
     draft: Draft,
-    /// The last chunk that it replaces.
+    /// The last of the chunks that are being replaced.
     last: Entry,
-    /// The suffixes of its objects.
+    /// The suffixes of the objects that the replacement has begun to store.
     pub(super) unpublished: BTreeSet<u64>,
     pub(super) backoff: Backoff,
     is_running: bool,
@@ -49,7 +50,7 @@ impl Replacement {
 }
 
 impl Upload {
-    /// Ends a replacement that is complete or of no use, and begins one if the chunks differ too much from the log.
+    /// Ends a replacement that is complete or obsolete, and starts one if the chunks differ too much from the log.
     pub(super) fn replace_if_due(&mut self, view: &PartitionView) {
         let draft = self.state.draft_mut();
         let log = &view.log;
@@ -81,7 +82,7 @@ impl Upload {
             return;
         }
         let last = draft.manifest().entries().next_back().copied();
-        // A log that fits into one chunk delays no round.
+        // A log that fits into one chunk needs no replacement, because uploading it again does not delay a round.
         let Some(last) = last.filter(|_| log.bytes > self.settings.sizes.chunk_bytes) else {
             draft.restart(log);
             self.progress = Progress::default();
@@ -156,7 +157,7 @@ impl Upload {
         replacement.is_running = false;
         let draft = &mut replacement.draft;
         match outcome {
-            // Compaction may have removed a tombstone before it was read.
+            // The result is discarded, because compaction may have removed a tombstone before the replacement read it.
             Ok(_) if draft.is_stale(&view.log) => return,
             Ok(Outcome::Chunks(stored)) => draft.advance(&stored.chunks, stored.position),
             Ok(Outcome::Stored(page)) => draft.on_page_stored(page),

@@ -1,4 +1,4 @@
-//! How a new leader gets from the newest manifest to a draft.
+//! How a new leader creates its draft from the newest stored manifest.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use crate::object::Version;
 use crate::view::PartitionView;
 
 impl Upload {
-    /// The step that must come before there is a draft. The stored manifest is compared with the log until that
-    /// has records of its own.
+    /// Returns the step that must run before there is a draft, if any. If the log is shorter than the stored manifest,
+    /// the two are compared again until the log has new records.
     pub(super) fn resume(
         &mut self,
         view: &PartitionView,
@@ -72,7 +72,8 @@ impl Upload {
         };
     }
 
-    /// Cuts a draft that waits for it, or returns the step that reads the page around that offset.
+    /// Performs a pending cut of the draft. If the cut falls inside a page that has not been read, returns the step
+    /// that reads the page.
     pub(super) fn cut(&mut self, page: Option<Page>) -> Option<Step> {
         let State::Cutting(draft, offset) = &mut self.state else {
             return None;
@@ -85,7 +86,8 @@ impl Upload {
         None
     }
 
-    /// A corrupt manifest is superseded by the newest intact one, so that its chunks and generations stay.
+    /// Handles the result of reading the newest manifest. A corrupt manifest is superseded by the newest intact one, so
+    /// that the intact one's chunks and generations are kept.
     pub(super) fn on_manifest_read(
         &mut self,
         view: &PartitionView,
@@ -108,7 +110,8 @@ impl Upload {
         Ok(())
     }
 
-    /// Each attempt has a new sequence, because a write that has failed may land after its retry.
+    /// Returns the version for the next manifest. Each attempt gets a new sequence, because a failed write may reach
+    /// the store after its retry.
     pub(super) fn next_version(&mut self, view: &PartitionView) -> Version {
         let epoch = u32::try_from(view.leader_epoch.get()).unwrap_or(0);
         let version = Version::after(self.newest.max(self.attempted), epoch, view.wall, u64::MAX);

@@ -1,7 +1,7 @@
 //! Writes with `O_DIRECT`, which neither use nor fill the page cache.
 //!
-//! Linux drops the cached pages that such a write covers, so plain reads see it. Absent: `O_DSYNC`. The caller's
-//! `fdatasync` also covers the file's earlier plain writes.
+//! Linux drops the cached pages that a direct write covers, so buffered reads see the new data. Absent: `O_DSYNC`. The
+//! caller runs `fdatasync`, which also covers the file's earlier buffered writes.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -15,14 +15,15 @@ use rustix::io::{Errno, retry_on_intr};
 
 use crate::sync::Mutex;
 
-/// Devices have blocks of this size or a part of it.
+/// The alignment of direct I/O. A device's block size is this size or a divisor of it.
 pub(super) const BLOCK_BYTES: usize = 4096;
-/// The most bytes of one call. The device gets them in parallel.
+/// The maximum size of one write call. The kernel sends its blocks to the device in parallel.
 const CALL_BYTES_MAX: usize = 4 << 20;
-/// The same for [`write_blocks`], each of whose callers has a buffer of its own.
+/// The maximum size of one write call in [`write_blocks`], where each caller has its own buffer.
 const OBJECT_CALL_BYTES: usize = 1 << 20;
 
-/// Memory for the aligned copy, which the files of a disk share. It grows with the largest write.
+/// The buffer into which data is copied to align it. The files of a disk share it, and it grows to fit the largest
+/// write.
 #[derive(Default)]
 pub(super) struct Buffer(Mutex<Vec<u8>>);
 
@@ -32,7 +33,8 @@ impl std::fmt::Debug for Buffer {
     }
 }
 
-/// The second descriptor of a file: the flag would count for all who read through the first.
+/// A second descriptor of a file, opened with `O_DIRECT`. Setting the flag on the first descriptor would also affect
+/// all reads through it.
 #[derive(Clone, Debug, Default)]
 enum Descriptor {
     #[default]
@@ -46,7 +48,8 @@ enum Descriptor {
 pub(super) struct Direct(Mutex<Descriptor>);
 
 impl Direct {
-    /// False if the caller must write all of `bufs` in the plain way.
+    /// Writes `bufs` with `O_DIRECT`. Returns false if the caller must write all of `bufs` with a buffered write
+    /// instead.
     pub(super) fn write(
         &self,
         file: &OwnedFd,
@@ -61,7 +64,8 @@ impl Direct {
         let Some(fd) = self.descriptor(file) else {
             return Ok(false);
         };
-        // No lock is held while the device works: a concurrent write gets new memory.
+        // The buffer is taken out of the lock, so that no lock is held during the I/O. A concurrent write allocates a
+        // new buffer.
         let mut memory = std::mem::take(&mut *buffer.0.lock());
         let written = write_copy(fd.as_fd(), &mut memory, bufs, (offset, len), CALL_BYTES_MAX);
         let mut kept = buffer.0.lock();
@@ -70,7 +74,7 @@ impl Direct {
         }
         drop(kept);
         match written {
-            // Such as a device with larger blocks.
+            // For example, the device has larger blocks.
             Err(errno) if super::is_unsupported(errno) => {
                 *self.0.lock() = Descriptor::Refused;
                 Ok(false)
@@ -92,7 +96,7 @@ impl Direct {
             Ok(fd) => Descriptor::Open(Arc::clone(fd)),
             Err(error) => match Errno::from_io_error(error) {
                 Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) => Descriptor::Unopened,
-                // The filesystem lacks it, or there is no /proc.
+                // The filesystem does not support `O_DIRECT`, or there is no `/proc`.
                 Some(_) | None => Descriptor::Refused,
             },
         };
@@ -100,20 +104,20 @@ impl Direct {
     }
 }
 
-/// Opens the same file with `O_DIRECT`. Fails on a filesystem without that, and without `/proc`.
+/// Opens the same file with `O_DIRECT`. Fails if the filesystem does not support the flag, or if there is no `/proc`.
 pub(super) fn reopen(fd: &OwnedFd, options: &mut OpenOptions) -> io::Result<File> {
     options.custom_flags(libc::O_DIRECT);
     options.open(format!("/proc/self/fd/{}", fd.as_raw_fd()))
 }
 
-/// The first `len` aligned bytes of `memory`, which has a block to spare.
+/// Returns the first block-aligned `len` bytes of `memory`, which must be one block longer than `len`.
 pub(super) fn aligned(memory: &mut [u8], len: usize) -> &mut [u8] {
     let start = memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
     &mut memory[start..start + len]
 }
 
-/// Writes the whole blocks of a large object to a new file that nobody else uses. Returns the position from which the
-/// caller must write in the plain way.
+/// Writes the whole blocks of a large object to a new file that only the caller uses. Returns the position from which
+/// the caller must continue with buffered writes.
 pub(crate) fn write_blocks(file: &File, parts: &[Bytes]) -> io::Result<usize> {
     let len = parts.iter().map(Bytes::len).sum::<usize>() / BLOCK_BYTES * BLOCK_BYTES;
     if len < OBJECT_CALL_BYTES {
@@ -137,7 +141,8 @@ pub(crate) fn write_blocks(file: &File, parts: &[Bytes]) -> io::Result<usize> {
     }
 }
 
-/// False after a short write, whose rest may be unaligned, and whose cause the plain write reports.
+/// Copies `bufs` to aligned memory and writes them. Returns false after a short write, because the rest may be
+/// unaligned; the caller's buffered write then reports the cause.
 fn write_copy(
     fd: BorrowedFd<'_>,
     memory: &mut Vec<u8>,

@@ -1,4 +1,5 @@
-//! Linux's page cache: what is resident, detaching pages from sockets, and reading past it.
+//! Linux's page cache: checking which pages are resident, detaching pages from sockets, and reads that bypass the
+//! cache.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -7,11 +8,11 @@ use std::os::unix::fs::FileExt as _;
 
 use super::direct::{BLOCK_BYTES, aligned, reopen};
 
-/// By `mincore`: `cachestat` needs Linux 6.5 and also counts pages that are still on their way from
-/// the disk. The kernel tells the truth to those who own the file or may write it.
+/// Whether a range is in the page cache. Uses `mincore`, because `cachestat` needs Linux 6.5 and also counts pages that
+/// are still being read from the disk. `mincore` is accurate only if the process owns the file or may write it.
 #[allow(unsafe_code)]
 pub(super) fn is_resident(fd: &OwnedFd, offset: u64, len: usize) -> bool {
-    // SAFETY: the call takes no memory of ours.
+    // SAFETY: the call takes no pointers.
     let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) });
     let Ok(page @ 1..) = page else { return false };
     let before = offset % page as u64;
@@ -20,7 +21,7 @@ pub(super) fn is_resident(fd: &OwnedFd, offset: u64, len: usize) -> bool {
     };
     let len = len.saturating_add(before);
     let (anywhere, fd) = (std::ptr::null_mut(), fd.as_raw_fd());
-    // SAFETY: a new mapping where the kernel likes, which can be neither read nor written.
+    // SAFETY: this creates a new mapping at an address that the kernel chooses. It can be neither read nor written.
     let mapped = unsafe { libc::mmap(anywhere, len, libc::PROT_NONE, libc::MAP_SHARED, fd, start) };
     if mapped == libc::MAP_FAILED {
         return false;
@@ -28,13 +29,13 @@ pub(super) fn is_resident(fd: &OwnedFd, offset: u64, len: usize) -> bool {
     let mut pages = vec![0_u8; len.div_ceil(page)];
     // SAFETY: `pages` has a byte for every page of the mapping.
     let told = unsafe { libc::mincore(mapped, len, pages.as_mut_ptr()) } == 0;
-    // SAFETY: exactly what was mapped above, of which nobody else knows.
+    // SAFETY: this unmaps exactly the mapping created above, to which no other code refers.
     unsafe { libc::munmap(mapped, len) };
     told && pages.iter().all(|page| page & 1 == 1)
 }
 
-/// Reads with `O_DIRECT`. `None` on a filesystem without it, without `/proc`, at an unaligned offset,
-/// or if fewer bytes came than `buf` has.
+/// Reads with `O_DIRECT`. Returns `None` if the filesystem does not support the flag, if there is no `/proc`, if the
+/// offset is unaligned, or if the read does not fill `buf`.
 pub(super) fn read_direct(fd: &OwnedFd, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
     let Ok(file) = reopen(fd, OpenOptions::new().read(true)) else {
         return Ok(None);
@@ -52,15 +53,15 @@ pub(super) fn read_direct(fd: &OwnedFd, buf: &mut [u8], offset: u64) -> io::Resu
     }
 }
 
-/// Makes the cache let go of the folio with `offset`, though a socket refers to it. Only a write
-/// past the cache does that (`POSIX_FADV_DONTNEED` leaves such folios), so its block is written as
-/// it is; the file may grow by zeros to the end of that block. Does nothing on a filesystem without
-/// such writes, or without `/proc`.
+/// Removes the folio that contains `offset` from the page cache, even if a socket still refers to it. Only a direct
+/// write does that (`POSIX_FADV_DONTNEED` skips such folios), so the block is rewritten unchanged. This may extend the
+/// file with zeros to the end of that block. Does nothing if the filesystem has no direct writes, or if there is no
+/// `/proc`.
 pub(super) fn detach(fd: &OwnedFd, offset: u64) -> io::Result<()> {
     #[repr(align(4096))]
     struct Block([u8; BLOCK_BYTES]);
 
-    // A description of its own: the flag would count for all who read through `fd`.
+    // The file is reopened, because setting `O_DIRECT` on `fd` would affect all reads through it.
     let Ok(file) = reopen(fd, OpenOptions::new().read(true).write(true)) else {
         return Ok(());
     };
@@ -75,7 +76,7 @@ pub(super) fn detach(fd: &OwnedFd, offset: u64) -> io::Result<()> {
         file.write_all_at(&block.0, start)
     });
     match rewritten {
-        // Nothing was written, and a cut must be possible on a full disk.
+        // These errors are ignored, because nothing was written, and truncation must be possible on a full disk.
         Err(e)
             if matches!(
                 e.raw_os_error(),

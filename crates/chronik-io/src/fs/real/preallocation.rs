@@ -1,6 +1,7 @@
-//! The space that XFS sets aside behind the end of growing files.
+//! XFS's speculative preallocation: the space that it reserves beyond the end of growing files.
 //!
-//! It can be as much again as the files hold. `statvfs` counts it as used, but XFS takes it back when a write needs it.
+//! The reserved space can be as large as the files themselves. `statvfs` counts it as used, but XFS reclaims it when a
+//! write needs the space.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,14 +13,14 @@ use std::time::Instant;
 use crate::fs::Space;
 use crate::sync::Mutex;
 
-/// With more files than this, measuring takes at most a twentieth of the time.
+/// With more files than this, the measurement is cached, so that measuring takes at most a twentieth of the time.
 const ALWAYS_MEASURED_MAX: usize = 256;
 
-/// The open files on XFS that are appended to. Closing a file frees its share.
+/// The open files on XFS that are appended to. Closing a file frees its preallocated space.
 #[derive(Debug, Default)]
 pub(super) struct Preallocation {
     files: Mutex<Vec<Weak<OwnedFd>>>,
-    /// By device: the last result, and until when it is used.
+    /// The last measurement of each device, and the time at which it expires.
     measured: Mutex<BTreeMap<u64, (Space, Instant)>>,
 }
 
@@ -34,7 +35,8 @@ impl Preallocation {
         files.push(Arc::downgrade(fd));
     }
 
-    /// What `reported` says of the filesystem at `path`, with the preallocated bytes as available.
+    /// Returns the space that `reported` gives for the filesystem at `path`, with the preallocated bytes counted as
+    /// available.
     pub(super) fn space(
         &self,
         path: &Path,

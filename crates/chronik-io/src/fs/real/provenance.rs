@@ -1,8 +1,9 @@
-//! Which cached pages of an appended file have never left memory.
+//! Tracks which cached pages of an append-only file have stayed in memory since they were written.
 //!
-//! The kernel says only whether a page is cached now. So every read through the writing descriptor first checks that,
-//! and notes a miss. That descriptor leaves the access time alone, which therefore shows the reads of any other one.
-//! On a volume mounted with `noatime` nothing can be told. Absent: a program that reads with `O_NOATIME`.
+//! The kernel only reports whether a page is cached now. So every read through the writer's descriptor first checks the
+//! cache, and records a miss. That descriptor does not update the access time, so a changed access time reveals a read
+//! through another descriptor. Tracking is impossible on a volume mounted with `noatime`. Absent: detection of a
+//! program that reads with `O_NOATIME`.
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,12 +13,12 @@ use rustix::fs::{OFlags, Stat};
 use super::page_cache;
 use crate::sync::Mutex;
 
-/// The largest page of any supported platform: a read brings whole pages.
+/// The largest page size of any supported platform. A read loads whole pages.
 const PAGE_BYTES_MAX: u64 = 64 << 10;
 
 #[derive(Debug)]
 pub(super) struct Provenance {
-    /// Bytes below may have come from the device.
+    /// Bytes below this position may have been read back from the device.
     reread_end: AtomicU64,
     /// The access time, in nanoseconds, when it was last checked.
     accessed: Mutex<i128>,
@@ -32,7 +33,8 @@ impl Provenance {
         {
             return None;
         }
-        // If the file is another user's, its own reads count as foreign ones, which only costs time.
+        // This fails if another user owns the file. Reads through this descriptor then count as reads of another
+        // program, which only costs time.
         let _ = rustix::fs::fcntl_setfl(fd, OFlags::NOATIME);
         let stat = rustix::fs::fstat(fd).ok()?;
         Some(Self {
@@ -41,7 +43,8 @@ impl Provenance {
         })
     }
 
-    /// Called before a read. False if it would fetch pages that count as written; they no longer do.
+    /// Must be called before a read. Returns false if the read would load pages from the device that so far count as
+    /// never evicted, and records that they were evicted.
     pub(super) fn check_read(&self, fd: &OwnedFd, offset: u64, len: u64) -> bool {
         let (start, end) = (
             offset.max(self.reread_end.load(Ordering::SeqCst)),
@@ -69,7 +72,8 @@ impl Provenance {
             self.note_miss(stat.st_size.cast_unsigned());
         }
         drop(accessed);
-        // An append to an evicted file reads its last page back, but not the one before.
+        // An append to an evicted file reads the file's last page back, but not the page before it, so that page is
+        // checked.
         let before = offset.checked_sub(crate::page_bytes());
         before.is_some_and(|before| page_cache::is_cached(fd, before, 1))
             && offset >= self.reread_end.load(Ordering::SeqCst)

@@ -1,10 +1,10 @@
-//! Moves a directory of plain files to another filesystem and leaves a symbolic link, or back.
+//! Moves a directory of regular files to another filesystem and leaves a symbolic link in its place, or moves it back.
 //!
 //! ```text
 //! NEW (link or directory) ─► copy and sync ─► DIR to OLD ─► NEW to DIR ─► remove OLD
 //! ```
-//! The original counts until the second rename. The next call finishes or undoes an interrupted move.
-//! Only what NEW or OLD names is ever removed: any other directory may be the only copy of its files.
+//! The original is authoritative until the second rename. The next call finishes or undoes an interrupted move. Only
+//! NEW, OLD and their link targets are ever removed, because any other directory may be the only copy of its files.
 
 use std::fs;
 use std::io;
@@ -16,7 +16,7 @@ use crate::fs::Disk;
 
 const NEW: &str = "moving-in";
 const OLD: &str = "moving-out";
-/// In a linked directory: the path of its link.
+/// The file in a moved directory that stores the path of the link to that directory.
 const OWNER: &str = "owner";
 
 /// See [`Disk::relocate_dir`].
@@ -45,7 +45,7 @@ pub(super) fn relocate(
     remove(&old, name)?;
     remove(&new, name)?;
     let target = match parent {
-        // Not created: a directory on the wrong volume would hide a missing mount.
+        // The parent is not created, because a directory on the wrong volume would hide a missing mount.
         Some(parent) => fs::canonicalize(parent)?.join(name),
         None if is_linked => new.clone(),
         None => return Ok(false),
@@ -95,13 +95,14 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     sync_parent(to)
 }
 
-/// Where a link that was made here leads.
+/// The target of `path`, if it is a link that this module created.
 fn linked(path: &Path, name: &str) -> Option<PathBuf> {
     let target = fs::read_link(path).ok();
     target.filter(|target| target.is_absolute() && target.ends_with(name))
 }
 
-/// Records the link in its directory. Fails if the link is a copy of one that still exists.
+/// Records the link as the owner of its target directory. Fails if the link is a copy of another link that still
+/// exists.
 fn claim(link: &Path) -> io::Result<()> {
     let home = |link: &Path| link.parent().unwrap_or(link).to_owned();
     let own = fs::canonicalize(home(link))?.join(link.file_name().unwrap_or_default());
@@ -119,12 +120,12 @@ fn claim(link: &Path) -> io::Result<()> {
     fs::write(link.join(OWNER), own.as_os_str().as_bytes())
 }
 
-/// Whether the name exists, even as a link to nothing.
+/// Whether the path exists, even as a dangling link.
 fn is_there(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
-/// By inode, since a volume can be mounted in two places.
+/// Whether two paths name the same file. Compares inodes, because a volume can be mounted in two places.
 fn is_same(one: &Path, other: &Path) -> bool {
     use std::os::unix::fs::MetadataExt as _;
     let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
@@ -146,7 +147,7 @@ fn remove(path: &Path, name: &str) -> io::Result<()> {
         fs::remove_dir_all(target)?;
     }
     match is_there(path) {
-        // It does not follow a link.
+        // `remove_dir_all` does not follow a symbolic link.
         true => fs::remove_dir_all(path),
         false => Ok(()),
     }

@@ -1,10 +1,10 @@
-//! What one simulated file holds: as read back, as on the medium, and the changes in between.
+//! The contents of one simulated file: the page cache, the durable bytes, and the unsynced changes between the two.
 //!
-//! Changes since the last sync are kept in order, each with its data. A sync applies those that
-//! were there when it was called. A crash decides per change and 512-byte sector what reached the
-//! medium; a sector never mixes versions that the page cache did not hold at one moment, because a
-//! sector is written whole: when a change survives in a sector, so does every older one in it.
-//! Changes of length are metadata and survive as a prefix. Absent: names, faults, time.
+//! The changes since the last sync are kept in order, each with its data. A sync applies the changes that existed when
+//! it was called. A crash decides for each change and 512-byte sector whether it became durable. A sector is written
+//! atomically, so if a change survives in a sector, all older changes to that sector survive too. A sector therefore
+//! always holds a version that the page cache held at some moment. Length changes are metadata, and a prefix of them
+//! survives. Absent: names, faults, time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,26 +12,26 @@ use bytes::Bytes;
 
 use crate::Rng;
 
-/// What a device writes whole or not at all.
+/// The number of bytes that a device writes atomically.
 pub(super) const SECTOR: u64 = 512;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
-    /// What reads see.
+    /// The page cache: the bytes that reads return.
     cache: Vec<u8>,
-    /// What is on the medium.
+    /// The bytes that are on the device.
     durable: Vec<u8>,
-    /// Invariant: numbers grow; `cache` is `durable` with these applied, but for what a failed
-    /// sync dropped.
+    /// The unsynced changes. Invariant: their numbers increase, and `cache` equals `durable` with these changes
+    /// applied, except for changes that a failed sync dropped.
     pending: VecDeque<Change>,
     last_number: u64,
-    /// End of what was written or reserved: what the file takes of the disk's capacity.
+    /// The end of the written or reserved bytes. This much of the disk's capacity is used by the file.
     allocated: u64,
     /// Whether reads need not wait for the device.
     resident: bool,
-    /// Bytes below have left the page cache at some time.
+    /// Bytes below this position have been evicted from the page cache at some time.
     evicted_end: u64,
-    /// Reads that begin in this range fail, until it is overwritten or cut off.
+    /// Reads that begin in this range fail, until the range is overwritten or truncated.
     unreadable: std::ops::Range<u64>,
 }
 
@@ -73,7 +73,7 @@ impl Content {
         self.unreadable.contains(&offset)
     }
 
-    /// Changes the medium under a running process. What was not synced is still written later.
+    /// Modifies the durable bytes while the process is running. Unsynced changes are kept and written later.
     pub(super) fn rot(&mut self, damage: impl FnOnce(&mut Vec<u8>)) {
         damage(&mut self.durable);
         self.settle();
@@ -121,19 +121,19 @@ impl Content {
         self.pending.push_back(Change { number, kind });
     }
 
-    /// What a sync called now covers.
+    /// The number of the last change that a sync would cover if it started now.
     pub(super) fn snapshot(&self) -> u64 {
         self.last_number
     }
 
-    /// Ends a sync whose snapshot was `upto`.
+    /// Completes a sync that covers the changes up to the number `upto`.
     pub(super) fn make_durable(&mut self, upto: u64) {
         for change in self.take_pending(upto) {
             change.apply(&mut self.durable);
         }
     }
 
-    /// Ends a failed sync: the changes are clean for the cache and absent on the medium.
+    /// Completes a failed sync: the changes stay in the cache as clean pages, but never become durable.
     pub(super) fn drop_dirty(&mut self, upto: u64) {
         self.take_pending(upto);
     }
@@ -144,7 +144,7 @@ impl Content {
         std::mem::replace(&mut self.pending, rest)
     }
 
-    /// Forgets clean pages, so that reads see the medium.
+    /// Drops the clean pages, so that reads return the durable bytes.
     pub(super) fn evict(&mut self) {
         self.cache.clone_from(&self.durable);
         for change in &self.pending {
@@ -154,7 +154,7 @@ impl Content {
         self.evicted_end = self.len();
     }
 
-    /// Damages the medium. A dirty page hides it until the page is gone; a sync heals it.
+    /// Flips a durable bit. A dirty page hides the corruption while it is cached, and syncing that page repairs it.
     pub(super) fn flip_bit(&mut self, offset: u64, bit: u32) -> bool {
         let Some(byte) = self.durable.get_mut(index(offset)) else {
             return false;
@@ -164,27 +164,28 @@ impl Content {
         true
     }
 
-    /// Changes the medium behind everybody's back. What was not synced is lost.
+    /// Modifies the durable bytes directly, and discards the unsynced changes.
     pub(super) fn damage(&mut self, damage: impl FnOnce(&mut Vec<u8>)) {
         self.pending.clear();
         damage(&mut self.durable);
         self.settle();
     }
 
-    /// Loses what was not synced.
+    /// Discards the unsynced changes.
     pub(super) fn lose_pending(&mut self) {
         self.pending.clear();
         self.settle();
     }
 
-    /// Loses, keeps and tears what was not synced.
+    /// Simulates a crash, in which each unsynced change is lost, kept or torn.
     pub(super) fn crash(&mut self, rng: &Rng) {
         let pending = std::mem::take(&mut self.pending);
         let is_len = |c: &&Change| matches!(c.kind, ChangeKind::Len { .. });
         let mut lens_kept = prefix(rng, pending.iter().filter(is_len).count());
         let versions = surviving_versions(&pending, rng);
-        // An overwrite in place needs no metadata. Anything at or past the end that a lost
-        // truncation left lies in blocks that only metadata younger than it would point to.
+        // An overwrite in place needs no metadata, so it can survive on its own. But if a truncation is lost, later
+        // writes at or beyond the truncated length are lost too: only metadata newer than the truncation points to
+        // their blocks.
         let mut in_place_below = u64::MAX;
         for change in &pending {
             match &change.kind {
@@ -224,7 +225,7 @@ impl Change {
     }
 }
 
-/// For each sector that has anything new, the youngest change in it that survives.
+/// Chooses, for each sector with unsynced writes, the newest change that survives in it.
 fn surviving_versions(pending: &VecDeque<Change>, rng: &Rng) -> BTreeMap<u64, u64> {
     let mut versions = BTreeMap::new();
     for change in pending {
@@ -251,7 +252,7 @@ fn surviving_versions(pending: &VecDeque<Change>, rng: &Rng) -> BTreeMap<u64, u6
     versions
 }
 
-/// How many of `count` ordered things survive: often all or none, else any number.
+/// Chooses how many of `count` ordered changes survive: often all or none, otherwise any number.
 pub(super) fn prefix(rng: &Rng, count: usize) -> usize {
     match rng.below(4) {
         0 => 0,
@@ -260,7 +261,7 @@ pub(super) fn prefix(rng: &Rng, count: usize) -> usize {
     }
 }
 
-/// The parts of a write: sector number, position, bytes.
+/// Splits a write at sector boundaries. Each part has its sector number, its file position and its bytes.
 fn sectors(offset: u64, data: &[u8]) -> impl Iterator<Item = (u64, u64, &[u8])> {
     let mut at = offset;
     let mut rest = data;
@@ -291,13 +292,15 @@ fn overwrite(content: &mut Vec<u8>, offset: u64, data: &[u8]) {
     content[from..to].copy_from_slice(data);
 }
 
-/// As `Vec::resize` with zeros, which writes one byte at a time when it is not fully optimised.
+/// Resizes with zeros. `Vec::resize` is avoided, because it writes one byte at a time unless the build is fully
+/// optimised.
 fn resize(content: &mut Vec<u8>, len: usize) {
     content.truncate(len);
     content.extend_from_slice(&vec![0; len - content.len()]);
 }
 
-/// Positions of simulated files fit memory: [`FILE_MAX`](super::FILE_MAX) is checked on entry.
+/// Converts a file position to an index. It always fits, because callers have checked it against
+/// [`FILE_MAX`](super::FILE_MAX).
 fn index(position: u64) -> usize {
     usize::try_from(position).unwrap_or(usize::MAX)
 }

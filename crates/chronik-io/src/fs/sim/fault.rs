@@ -1,14 +1,15 @@
-//! What can go wrong on a simulated disk, where, and what was asked of it.
+//! The faults that can be injected into a simulated disk, the paths that they apply to, and the I/O counters.
 //!
-//! Absent: the failing itself; [`SimDisk`](super::SimDisk) asks here at each operation.
+//! Absent: the effects of the faults. [`SimDisk`](super::SimDisk) looks up the active faults at each operation and
+//! applies them.
 
 use std::path::Path;
 use std::time::Duration;
 
-/// Something that goes wrong on files (and, for syncs, directories) whose path matches.
+/// A fault that affects the files (and, for syncs, the directories) whose path matches a pattern.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// Files are not opened: the process has too many open already (EMFILE).
+    /// Opening a file fails with EMFILE (too many open files).
     NoDescriptor,
     /// Reads fail with EIO.
     ReadError,
@@ -16,18 +17,19 @@ pub enum Fault {
     WriteError,
     /// Writes that need space fail with EDQUOT, although the disk shows free space.
     QuotaExceeded,
-    /// Half of a write is written, then it fails as a write that is taken no further.
+    /// A write stores half of its bytes and then fails with `WriteZero`.
     ShortWrite,
-    /// Syncs fail with EIO. What they covered is clean, readable until evicted, and not durable.
+    /// Syncs fail with EIO. The pages that they covered become clean and stay readable until they are evicted, but are
+    /// not durable.
     SyncError,
     /// Syncs take a time within these bounds.
     SlowSync {
-        /// At least.
+        /// The shortest duration.
         min: Duration,
-        /// At most.
+        /// The longest duration.
         max: Duration,
     },
-    /// Syncs do not end before the fault does.
+    /// Syncs hang until the fault is removed.
     HungSync,
 }
 
@@ -35,20 +37,20 @@ pub enum Fault {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FaultId(u64);
 
-/// What was asked of the files and directories at a path.
+/// The I/O counters of the files and directories at a path.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Counters {
-    /// Calls that read.
+    /// The number of read calls.
     pub reads: u64,
-    /// Bytes they gave.
+    /// The number of bytes read.
     pub bytes_read: u64,
-    /// Bytes that were to be read ahead.
+    /// The number of bytes for which read-ahead was requested.
     pub bytes_read_ahead: u64,
-    /// Calls that wrote, a commit included.
+    /// The number of write calls, including commits.
     pub writes: u64,
-    /// Bytes they took.
+    /// The number of bytes written.
     pub bytes_written: u64,
-    /// Syncs called for, of file or directory, a commit included.
+    /// The number of file and directory syncs that were started, including commits.
     pub syncs: u64,
 }
 
@@ -63,7 +65,7 @@ impl Counters {
     }
 }
 
-/// The faults in force.
+/// The active faults.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     active: Vec<Active>,
@@ -75,7 +77,7 @@ struct Active {
     id: FaultId,
     pattern: String,
     fault: Fault,
-    /// How often it may still strike; `None` until healed.
+    /// How many more operations the fault affects. With `None`, it lasts until it is removed.
     left: Option<u64>,
 }
 
@@ -104,7 +106,7 @@ impl Faults {
         self.active.iter().any(|active| active.id == id)
     }
 
-    /// The fault of this kind that strikes an operation at `path` now.
+    /// Returns the fault of this kind that affects an operation at `path` now, if there is one.
     pub(super) fn strike(&mut self, fault: Fault, path: &Path) -> Option<FaultId> {
         self.find(path, |active| active.fault == fault)
             .map(|active| active.id)
@@ -119,9 +121,9 @@ impl Faults {
         }
     }
 
-    /// The youngest fault that matches, which is thereby used once.
+    /// Returns the most recently injected fault that matches, and counts one use of it.
     fn find(&mut self, path: &Path, pick: impl Fn(&Active) -> bool) -> Option<&Active> {
-        // The usual case costs nothing.
+        // Usually no fault is active, so the path need not be converted.
         if self.active.is_empty() {
             return None;
         }

@@ -1,8 +1,8 @@
 //! An open file of a simulated disk.
 //!
-//! Keeps: a handle from before a crash or kill neither sees nor changes anything; a sync covers
-//! what was written before it was called. Absent: what the file holds (`content`) and how a write
-//! fails (the disk's state knows its faults and its room).
+//! Invariants: a handle from before a crash or kill can neither read nor change anything, and a sync covers the data
+//! written before it was called. Absent: the file's contents (see `content`) and the ways in which a write fails (the
+//! disk's state has the faults and the free space).
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ pub(super) struct SimFile {
     pub(super) generation: u64,
     pub(super) inode: InodeId,
     pub(super) writable: bool,
-    /// Shared with syncs in flight, which may outlive the handle.
+    /// The number of failed syncs that this handle need not report any more. It is shared with syncs in flight, which
+    /// may outlive the handle.
     pub(super) failed_syncs_seen: Arc<AtomicU64>,
 }
 
@@ -42,7 +43,7 @@ impl SimFile {
         Ok(state)
     }
 
-    /// The state for a change; `refused` is the platform's error for a handle that only reads.
+    /// Locks the state for a modification. Fails with `refused`, the platform's error code, if the handle is read-only.
     fn live_writable(&self, refused: Errno) -> io::Result<MutexGuard<'_, State>> {
         let state = self.live()?;
         if self.writable {
@@ -57,7 +58,7 @@ impl SimFile {
         let upto = state.tree.inode(inode).content().snapshot();
         let seen = Arc::clone(&self.failed_syncs_seen);
         self.shared.sync(state, inode, move |state, fails| {
-            // Removed and closed meanwhile: nobody can tell any more.
+            // The file was removed and closed meanwhile, so the outcome of the sync cannot be observed.
             let Some(inode) = state.tree.find(inode) else {
                 return Ok(());
             };

@@ -1,10 +1,10 @@
-//! Names of the simulated disk: a tree of inodes, and which names a crash would leave.
+//! The namespace of the simulated disk: a tree of inodes, and the rules for which directory entries survive a crash.
 //!
-//! Each directory holds its names as they are, as they are on the medium, and the ordered changes
-//! between. Syncing a directory makes its changes durable; a crash keeps a prefix of them, chosen
-//! for each directory on its own. A rename is one change; between two directories it is a change in
-//! both, and survives in both or in neither. An inode lives while a name, a change that may be
-//! undone, or an open handle refers to it. Absent: contents, faults, time.
+//! Each directory holds its current entries, its durable entries, and the ordered unsynced changes between the two.
+//! Syncing a directory makes its changes durable; a crash keeps a prefix of them, which is chosen independently for
+//! each directory. A rename is one change. A rename between two directories is a change in both, and survives in both
+//! or in neither. An inode exists as long as a directory entry, a change that may be undone, or an open handle refers
+//! to it. Absent: contents, faults, time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,21 +24,21 @@ pub(super) struct Tree {
     inodes: BTreeMap<InodeId, Inode>,
     next_inode: InodeId,
     last_number: u64,
-    /// Counters of inodes that are gone, by their last path.
+    /// The counters of deleted inodes, by their last path.
     gone: BTreeMap<PathBuf, Counters>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Inode {
-    /// The last name it had.
+    /// The most recent path of the inode.
     pub(super) path: PathBuf,
     pub(super) node: Node,
     pub(super) counters: Counters,
-    /// Handles of the present incarnation.
+    /// The number of open handles in the current incarnation.
     pub(super) handles: usize,
-    /// Names in the present tree: 0 or 1.
+    /// The number of directory entries for the inode in the current tree: 0 or 1.
     pub(super) links: usize,
-    /// Failed syncs so far: each handle reports each once.
+    /// The number of failed syncs so far. Each handle reports each failure once.
     pub(super) failed_syncs: u64,
 }
 
@@ -57,10 +57,10 @@ pub(super) struct Dir {
 
 #[derive(Clone, Debug)]
 struct EntryChange {
-    /// Grows; the halves of one rename share it.
+    /// An increasing sequence number. The two halves of a rename have the same number.
     number: u64,
     kind: EntryKind,
-    /// The other directory of a rename between two.
+    /// For a rename between two directories, the other directory.
     partner: Option<InodeId>,
 }
 
@@ -128,7 +128,7 @@ impl Tree {
         Ok(at)
     }
 
-    /// The directory that holds a path's last name, and that name.
+    /// Returns the parent directory of a path, and the path's last component.
     fn resolve_parent(&self, path: &Path) -> io::Result<(InodeId, String)> {
         let mut names = names(path)?;
         let name = names.pop().ok_or(Errno::BUSY)?;
@@ -164,7 +164,7 @@ impl Tree {
         Ok(dir.entries.iter().filter_map(entry).collect())
     }
 
-    /// Finds a file or makes it. Whether it was made is the second value.
+    /// Finds or creates a file. The second value is true if the file was created.
     pub(super) fn open(
         &mut self,
         path: &Path,
@@ -194,7 +194,7 @@ impl Tree {
         Ok(id)
     }
 
-    /// Whether anything had to be made.
+    /// Creates a directory and its parents. Returns whether any of them was missing.
     pub(super) fn create_dir_all(&mut self, path: &Path) -> io::Result<bool> {
         let mut at = PathBuf::from("/");
         let mut made = false;
@@ -233,7 +233,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Whether anything changed: renaming to the same name does nothing.
+    /// Renames a file or directory. Returns false if both paths are the same, in which case nothing changes.
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<bool> {
         let inode = self.resolve(from)?;
         let (from_dir, from_name) = self.resolve_parent(from)?;
@@ -301,14 +301,14 @@ impl Tree {
         }
     }
 
-    /// What a sync of a directory called now covers.
+    /// The number of the last change that a directory sync would cover if it started now.
     pub(super) fn snapshot(&self) -> u64 {
         self.last_number
     }
 
-    /// Ends the sync of a directory whose snapshot was `upto`.
+    /// Completes a directory sync that covers the changes up to the number `upto`.
     pub(super) fn make_durable(&mut self, dir: InodeId, upto: u64) {
-        // A rename into another directory takes that one's older changes along.
+        // Syncing a rename between two directories also makes the older changes of the other directory durable.
         let mut targets = BTreeMap::new();
         let mut todo = vec![(dir, upto)];
         while let Some((dir, upto)) = todo.pop() {
@@ -332,7 +332,7 @@ impl Tree {
         }
     }
 
-    /// Ends the incarnation: its handles are gone.
+    /// Closes all handles, because their incarnation has ended.
     pub(super) fn close_handles(&mut self) {
         for inode in self.inodes.values_mut() {
             inode.handles = 0;
@@ -340,7 +340,8 @@ impl Tree {
         self.sweep();
     }
 
-    /// Decides which changes survive; none without `rng`. Contents are the caller's.
+    /// Decides which directory changes survive a crash; without `rng`, none does. The caller handles the contents of
+    /// files.
     pub(super) fn crash(&mut self, rng: Option<&Rng>) {
         let mut kept = BTreeMap::new();
         for (id, inode) in &self.inodes {
@@ -350,7 +351,8 @@ impl Tree {
                 kept.insert(*id, upto);
             }
         }
-        // A rename lost in one of its directories is lost in the other, with all that followed.
+        // If a rename is lost in one of its directories, it is also lost in the other, together with all later changes
+        // there.
         loop {
             let mut changed = false;
             for (id, inode) in &self.inodes {
@@ -380,14 +382,14 @@ impl Tree {
         self.relink();
     }
 
-    /// Gives every inode of the present tree its path again.
+    /// Recomputes the path and link count of every inode in the current tree.
     fn relink(&mut self) {
         for inode in self.inodes.values_mut() {
             inode.links = 0;
         }
         let mut todo = vec![(ROOT, PathBuf::from("/"))];
         while let Some((id, path)) = todo.pop() {
-            // Renames of directories into each other may survive as a ring.
+            // If directories were renamed into each other, the surviving renames may form a cycle.
             if self.inode(id).links > 0 {
                 continue;
             }
@@ -401,7 +403,7 @@ impl Tree {
         }
     }
 
-    /// Forgets inodes that nothing can bring back.
+    /// Removes the inodes that are unreachable and that no crash can make reachable again.
     fn sweep(&mut self) {
         let mut live = BTreeSet::new();
         let open = self.inodes.iter().filter(|(_, inode)| inode.handles > 0);
@@ -412,7 +414,7 @@ impl Tree {
             {
                 todo.extend(dir.entries.values().chain(dir.durable.values()));
                 todo.extend(dir.pending.iter().filter_map(|c| c.kind.inode()));
-                // A rename away is undone together with its other half.
+                // The other directory of a rename is kept, because both halves of the rename are undone together.
                 todo.extend(dir.pending.iter().filter_map(|c| c.partner));
             }
         }
@@ -448,7 +450,7 @@ impl Inode {
         }
     }
 
-    /// Bytes it takes of the disk's capacity.
+    /// The number of bytes of the disk's capacity that the inode uses.
     pub(super) fn allocated(&self) -> u64 {
         match &self.node {
             Node::File(content) if self.links + self.handles > 0 => content.allocated(),
@@ -458,7 +460,7 @@ impl Inode {
 }
 
 impl Dir {
-    /// Whether a name went away.
+    /// Makes the changes up to the number `upto` durable. Returns whether an entry was removed or replaced.
     fn apply_pending(&mut self, upto: u64) -> bool {
         let covered = self.pending.partition_point(|c| c.number <= upto);
         let mut removed = false;
@@ -470,7 +472,7 @@ impl Dir {
 }
 
 impl EntryKind {
-    /// The inode that lost its name, and the one that gained one.
+    /// Applies the change. Returns the inode that lost its entry and the inode that gained one.
     fn apply(&self, names: &mut BTreeMap<String, InodeId>) -> (Option<InodeId>, Option<InodeId>) {
         match self {
             Self::Link { name, inode } => (names.insert(name.clone(), *inode), Some(*inode)),
@@ -490,7 +492,7 @@ impl EntryKind {
     }
 }
 
-/// The names along a path; relative paths start at the root.
+/// Splits a path into its components. Relative paths start at the root.
 fn names(path: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for component in path.components() {

@@ -1,4 +1,4 @@
-//! The sweep of a partition with 15 TiB, in a store that makes its objects up.
+//! Tests the sweep of a 15 TiB partition, against a store that generates its objects on demand.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::object::seal;
 
 const PAGE_COUNT: i64 = 15_360;
 const PAGE_CHUNKS: i64 = 64;
-/// Retention has deleted the chunks below it.
+/// The log start offset. Retention has deleted the chunks below it.
 const START: i64 = 1_000;
 const MANIFESTS: u64 = 8;
 
