@@ -149,7 +149,7 @@ impl<T> Router<T> {
             .collect();
         self.lookup = Some(Box::pin(async move {
             tokio::time::sleep(LOOKUP_BACKOFF).await;
-            target.client.doubt(&target.topic);
+            target.client.mark_metadata_stale(&target.topic);
             locate(target, open).await
         }));
     }

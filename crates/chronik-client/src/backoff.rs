@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn waits_double_up_to_the_limit_until_the_patience_is_over() {
+    async fn waits_double_up_to_the_limit_until_the_retry_timeout() {
         let mut retry = retry(1400);
         let mut waits = Vec::new();
         let error = ClientError::UnknownTopic("t".into());
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_cannot_succeed_later_is_not_tried_again() {
+    async fn a_non_retriable_error_is_not_retried() {
         let error = ClientError::Options("no");
         assert_eq!(retry(1500).again(error.clone()).await, Err(error));
     }

@@ -139,7 +139,7 @@ struct Inner {
     cluster: Mutex<Arc<Cluster>>,
     /// How often the client has switched to another node after a failure or stale metadata. It rotates the order of
     /// [`Client::candidates`].
-    doubts: AtomicUsize,
+    node_switches: AtomicUsize,
 }
 
 /// The cluster after a Metadata request, and the topics that failed in it.
@@ -182,7 +182,7 @@ impl Client {
                 options,
                 bootstrap: bootstrap.to_vec(),
                 cluster: Mutex::new(Arc::default()),
-                doubts: AtomicUsize::new(0),
+                node_switches: AtomicUsize::new(0),
             }));
             client.refresh(Some(&[]), IfMissing::Fail).await?;
             Ok(client)
@@ -219,7 +219,7 @@ impl Client {
             bootstrap: self.0.bootstrap.clone(),
             clock: self.clock().clone(),
             cluster: Mutex::new(self.cluster()),
-            doubts: AtomicUsize::new(0),
+            node_switches: AtomicUsize::new(0),
         }))
     }
 
@@ -229,7 +229,7 @@ impl Client {
         &'a self,
         topics: &'a [&'a str],
     ) -> BoxFuture<'a, Result<Refreshed, ClientError>> {
-        self.ask_metadata(Some(topics), IfMissing::Fail)
+        self.fetch_metadata(Some(topics), IfMissing::Fail)
     }
 
     /// Returns the cached metadata without sending a request.
@@ -333,14 +333,14 @@ impl Client {
 
     /// Marks a topic's metadata as stale. The next look-up goes to another node, because the last node may be cut off
     /// from the cluster.
-    pub fn doubt(&self, topic: &str) {
+    pub fn mark_metadata_stale(&self, topic: &str) {
         self.forget(topic);
         self.prefer_another_node();
     }
 
     /// Switches to another node for the next request that any node can serve.
     pub fn prefer_another_node(&self) {
-        self.0.doubts.fetch_add(1, Ordering::Relaxed);
+        self.0.node_switches.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Sends one Metadata request for `topics` (`None` for all) to any node. Topics that do not exist are left out of
@@ -351,7 +351,7 @@ impl Client {
         missing: IfMissing,
     ) -> BoxFuture<'a, Result<Arc<Cluster>, ClientError>> {
         Box::pin(async move {
-            let (cluster, failed) = self.ask_metadata(topics, missing).await?;
+            let (cluster, failed) = self.fetch_metadata(topics, missing).await?;
             for (topic, code) in failed {
                 if code != ErrorCode::UnknownTopicOrPartition && topics.is_some() {
                     ClientError::check(ApiKey::Metadata, &topic, code.code(), None)?;
@@ -361,7 +361,7 @@ impl Client {
         })
     }
 
-    fn ask_metadata<'a>(
+    fn fetch_metadata<'a>(
         &'a self,
         topics: Option<&'a [&'a str]>,
         missing: IfMissing,
@@ -376,7 +376,7 @@ impl Client {
                 allow_auto_topic_creation: missing == IfMissing::Create,
                 ..MetadataRequest::default()
             };
-            let response = self.ask_any(&request).await?;
+            let response = self.send_to_any(&request).await?;
             ClientError::check(ApiKey::Metadata, "", response.error_code, None)?;
             let mut cache = self.cache();
             let cluster = Arc::make_mut(&mut cache);
@@ -404,7 +404,7 @@ impl Client {
     }
 
     /// Sends a request to any node, trying each node once. A node that did not respond is tried last the next time.
-    pub(crate) async fn ask_any<R: Request + 'static>(
+    pub(crate) async fn send_to_any<R: Request + 'static>(
         &self,
         request: &R,
     ) -> Result<R::Response, ClientError> {
@@ -416,7 +416,7 @@ impl Client {
                 // login.
                 Err(error @ ClientError::Security { .. }) => return Err(error),
                 Err(error) => {
-                    self.0.doubts.fetch_add(1, Ordering::Relaxed);
+                    self.0.node_switches.fetch_add(1, Ordering::Relaxed);
                     last = more_specific(last, error);
                     continue;
                 }
@@ -429,7 +429,7 @@ impl Client {
                     | ClientError::NotKafka { .. }
                     | ClientError::TimedOut { .. }),
                 ) => {
-                    self.0.doubts.fetch_add(1, Ordering::Relaxed);
+                    self.0.node_switches.fetch_add(1, Ordering::Relaxed);
                     last = more_specific(last, error);
                 }
                 other => return other,
@@ -462,7 +462,7 @@ impl Client {
                 addresses.push(addr.clone());
             }
         }
-        let turn = self.0.doubts.load(Ordering::Relaxed) % addresses.len().max(1);
+        let turn = self.0.node_switches.load(Ordering::Relaxed) % addresses.len().max(1);
         addresses.rotate_left(turn);
         addresses
     }

@@ -108,12 +108,12 @@ struct Shared {
 /// The future of an undecoded response. It is not generic, so that its code is compiled once and not for every API.
 type RawResponse = BoxFuture<'static, Result<Bytes, ClientError>>;
 
-type Answer = oneshot::Sender<Result<Bytes, ClientError>>;
+type ResponseSender = oneshot::Sender<Result<Bytes, ClientError>>;
 
 #[derive(Debug)]
 struct State {
     next_id: i32,
-    pending: BTreeMap<i32, Answer>,
+    pending: BTreeMap<i32, ResponseSender>,
     /// The writer's queue; `None` once the connection has failed.
     outgoing: Option<mpsc::UnboundedSender<Rope>>,
     /// The requests that are held back until a re-authentication ends; `None` if no re-authentication is running.
@@ -291,10 +291,10 @@ impl Connection {
         request: &R,
         version: i16,
     ) -> impl Future<Output = Result<R::Response, ClientError>> + Send + 'static + use<R> {
-        let answer = self.send_raw(request, version);
+        let raw_response = self.send_raw(request, version);
         let addr = self.addr().to_owned();
         async move {
-            let frame = answer.await?;
+            let frame = raw_response.await?;
             decode::<R>(&addr, version, &frame)
         }
     }
@@ -388,10 +388,10 @@ impl Shared {
         &self,
         request: &R,
         version: i16,
-        answer: Option<Answer>,
+        sender: Option<ResponseSender>,
     ) -> Result<(), ClientError> {
         let encode = |id| encode_request(id, Some(&self.client_id), version, request);
-        self.enqueue_frame(R::KEY, &encode, answer)
+        self.enqueue_frame(R::KEY, &encode, sender)
     }
 
     /// Gives the request its correlation id and its position in the queue under one lock.
@@ -399,7 +399,7 @@ impl Shared {
         &self,
         api: ApiKey,
         encode: &dyn Fn(i32) -> Result<Rope, EncodeError>,
-        answer: Option<Answer>,
+        sender: Option<ResponseSender>,
     ) -> Result<(), ClientError> {
         let mut state = self.lock();
         if let Some(failure) = &state.failure {
@@ -408,8 +408,8 @@ impl Shared {
         let id = state.next_id;
         let frame = encode(id).map_err(|error| ClientError::Encode { api, error })?;
         state.next_id = id.checked_add(1).unwrap_or(0);
-        if let Some(answer) = answer {
-            state.pending.insert(id, answer);
+        if let Some(sender) = sender {
+            state.pending.insert(id, sender);
         }
         if let Some(held) = &mut state.held
             && !matches!(api, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
@@ -435,9 +435,9 @@ impl Shared {
         sent: Result<oneshot::Receiver<Result<Bytes, ClientError>>, ClientError>,
     ) -> RawResponse {
         let (shared, after) = (Arc::clone(self), self.options.request_timeout);
-        let answer = sent.map(|receiver| timeout(after, receiver));
+        let raw_response = sent.map(|receiver| timeout(after, receiver));
         Box::pin(async move {
-            match answer?.await {
+            match raw_response?.await {
                 Ok(Ok(result)) => result,
                 // A sender is dropped without a result only when the runtime shuts down.
                 Ok(Err(_)) => Err(shared.closed("the client is shutting down".into())),
@@ -468,7 +468,7 @@ impl Shared {
     }
 
     /// Removes and returns the sender of the pending request with this correlation id.
-    fn take(&self, id: i32) -> Option<Answer> {
+    fn take(&self, id: i32) -> Option<ResponseSender> {
         self.lock().pending.remove(&id)
     }
 
@@ -493,8 +493,8 @@ impl Shared {
             state.failure.get_or_insert_with(|| error.clone());
             std::mem::take(&mut state.pending)
         };
-        for answer in pending.into_values() {
-            let _ = answer.send(Err(error.clone()));
+        for sender in pending.into_values() {
+            let _ = sender.send(Err(error.clone()));
         }
     }
 }

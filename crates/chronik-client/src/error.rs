@@ -387,14 +387,14 @@ mod tests {
     }
 
     #[test]
-    fn a_code_that_means_nothing_is_an_error_all_the_same() {
+    fn an_unknown_error_code_becomes_unknown_server_error() {
         let error = ClientError::check(ApiKey::Fetch, "", 999, None).unwrap_err();
         assert_eq!(error.code(), Some(ErrorCode::UnknownServerError));
         assert_eq!(ClientError::check(ApiKey::Fetch, "", 0, None), Ok(()));
     }
 
     #[test]
-    fn what_the_server_refused_for_sure_is_told_from_what_it_may_have_done() {
+    fn definite_refusals_are_distinguished_from_unknown_outcomes() {
         assert!(!refused(ErrorCode::MessageTooLarge).outcome_unknown());
         assert!(!refused(ErrorCode::NotEnoughReplicas).outcome_unknown());
         assert!(refused(ErrorCode::NotEnoughReplicasAfterAppend).outcome_unknown());

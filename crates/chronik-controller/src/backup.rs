@@ -27,7 +27,9 @@ impl MetadataImage {
     #[must_use]
     pub fn continues(&self, earlier: &Self) -> bool {
         let is_known = |broker: &BrokerRegistration| {
-            let same = earlier.broker(broker.node).map(|it| it.incarnation_id);
+            let same = earlier
+                .broker(broker.node)
+                .map(|registration| registration.incarnation_id);
             Some(LogIndex::new(broker.broker_epoch.get())) > earlier.applied()
                 || same == Some(broker.incarnation_id)
         };

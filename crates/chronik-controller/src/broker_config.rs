@@ -147,7 +147,7 @@ fn row_of(name: &str) -> Option<(&'static BrokerConfig, bool)> {
 
 /// The configurations that Kafka's plug-ins read themselves, and that Kafka's own table lacks. Each entry is a name, or
 /// a prefix if it ends in a dot, with the keyword for the reason why it has no effect.
-const OF_PLUGGABLE_PARTS: &[(&str, &str)] = &[
+const PLUGIN_CONFIGS: &[(&str, &str)] = &[
     ("config.providers.", "plugins"),
     ("metrics.context.", "metrics"),
     ("metrics.jmx.", "metrics"),
@@ -169,7 +169,7 @@ pub fn broker_effect(name: &str) -> Option<Effect> {
         true => name.starts_with(of),
         false => name == of,
     };
-    let part = OF_PLUGGABLE_PARTS.iter().find(|(of, _)| is_meant(of));
+    let part = PLUGIN_CONFIGS.iter().find(|(of, _)| is_meant(of));
     part.and_then(|(_, reason)| Effect::by_word(reason))
 }
 
@@ -194,7 +194,7 @@ fn listener_effect(of_listener: &str) -> Option<Effect> {
 
 /// The authorizer's settings, which are read only at start-up. Kafka stores a dynamic value and ignores it; Chronik
 /// rejects it.
-const OF_THE_AUTHORIZER: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
+const AUTHORIZER_CONFIGS: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
 
 /// Whether this is one of Chronik's own security settings, for which a dynamic value would have no effect.
 fn is_own_security_setting(name: &str) -> bool {
@@ -226,7 +226,7 @@ pub fn validate_broker<'a>(
     let mut fixed = having(|mode, _| mode == UpdateMode::ReadOnly);
     let names = configs.clone().map(|(name, _)| name);
     fixed.extend(
-        names.filter(|name| OF_THE_AUTHORIZER.contains(name) || is_own_security_setting(name)),
+        names.filter(|name| AUTHORIZER_CONFIGS.contains(name) || is_own_security_setting(name)),
     );
     if !fixed.is_empty() {
         return invalid(format!(
@@ -323,8 +323,8 @@ mod tests {
         assert!(BROKER_CONFIGS.len() > 300, "{}", BROKER_CONFIGS.len());
         for row in BROKER_CONFIGS.iter() {
             if let Some(default) = row.default {
-                let judged = check_value(row.name, row.kind, row.bounds, default);
-                assert_eq!(judged, Ok(()), "{}", row.name);
+                let validated = check_value(row.name, row.kind, row.bounds, default);
+                assert_eq!(validated, Ok(()), "{}", row.name);
             }
             assert!(row.doc.ends_with('.'), "{}", row.name);
         }
@@ -369,8 +369,8 @@ mod tests {
     }
 
     #[test]
-    fn what_pluggable_parts_read_has_a_reason_to_do_nothing() {
-        for (of, reason) in OF_PLUGGABLE_PARTS {
+    fn every_plugin_configuration_has_a_reason_for_having_no_effect() {
+        for (of, reason) in PLUGIN_CONFIGS {
             assert!(broker_config(of).is_none(), "{of}");
             let effect = Effect::by_word(reason);
             assert!(matches!(effect, Some(Effect::None(_))), "{of}");
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_get_their_defaults_from_configurations_that_there_are() {
+    fn every_broker_synonym_of_a_topic_configuration_exists_with_the_same_type() {
         for topic in crate::topic_config::TOPIC_CONFIGS {
             let Some(name) = topic.broker_synonym else {
                 continue;
@@ -396,7 +396,7 @@ mod tests {
 
     #[test]
     fn dynamic_configurations_are_refused_as_a_broker_of_kafka_does() {
-        let judged = |per_broker, name, value| match validate_broker(
+        let validated = |per_broker, name, value| match validate_broker(
             [(name, value)].into_iter(),
             per_broker,
         ) {
@@ -404,14 +404,14 @@ mod tests {
             Err(error) => error.to_string(),
         };
         let text = [
-            judged(true, "node.id", "2"),
-            judged(true, "ssl.keystore.location", "/k"),
-            judged(true, "listener.name.external.ssl.keystore.location", "/k"),
-            judged(false, "listener.name.external.ssl.keystore.location", "/k"),
-            judged(false, "num.io.threads", "0"),
-            judged(false, "num.io.threads", "many"),
-            judged(false, "log.retention.ms", "60000"),
-            judged(false, "some.plugins.own", "x"),
+            validated(true, "node.id", "2"),
+            validated(true, "ssl.keystore.location", "/k"),
+            validated(true, "listener.name.external.ssl.keystore.location", "/k"),
+            validated(false, "listener.name.external.ssl.keystore.location", "/k"),
+            validated(false, "num.io.threads", "0"),
+            validated(false, "num.io.threads", "many"),
+            validated(false, "log.retention.ms", "60000"),
+            validated(false, "some.plugins.own", "x"),
         ];
         expect_test::expect![[r#"
             INVALID_REQUEST: Cannot update these configs dynamically: [node.id]

@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn without_one_two_of_three_replicas_must_have_a_write() {
+    fn the_default_min_isr_is_2_from_replication_factor_3_and_otherwise_1() {
         assert_eq!(effective_min_isr(None, 1), 1);
         assert_eq!(effective_min_isr(None, 2), 1);
         assert_eq!(effective_min_isr(None, 3), 2);
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn flush_messages_1_means_quorum_fsync_unless_the_topic_names_its_class() {
+    fn flush_messages_1_means_quorum_fsync_unless_the_topic_sets_its_durability() {
         let memory = Durability::QuorumMemory;
         assert_eq!(topic_durability(None, None, memory), memory);
         assert_eq!(

@@ -180,11 +180,11 @@ impl Election<'_> {
         may_lead: impl Fn(&NodeId) -> bool,
     ) -> Option<NodeId> {
         let able = nodes.filter(may_lead);
-        able.min_by_key(|node| self.reluctance(*node))
+        able.min_by_key(|node| self.candidate_rank(*node))
     }
 
     /// A sort key for candidates. The lowest is elected.
-    pub(crate) fn reluctance(&self, node: NodeId) -> impl Ord + use<> {
+    pub(crate) fn candidate_rank(&self, node: NodeId) -> impl Ord + use<> {
         (
             self.full.contains(&node),
             self.stepped_aside.contains(&node),
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_unclean_epoch_is_kept_and_the_elr_before_it_is_not() {
+    fn an_unclean_election_records_its_epoch_and_discards_the_earlier_elr() {
         let steps: &[(&[i32], &[i32])] = &[
             (&[1, 2], &[1, 2]),
             (&[1], &[1]),
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_was_just_added_is_elected_only_if_an_operator_asks_for_anybody() {
+    fn a_replica_that_was_just_added_is_elected_only_at_an_operators_request() {
         let state = PartitionRegistration {
             replicas: nodes(&[1, 2, 3]),
             adding: nodes(&[2]),
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_may_lead_without_what_a_leader_commits_that_needs_fewer_than_there_are_to_be() {
+    fn the_elr_is_cleared_once_the_isr_meets_the_old_min_isr() {
         // Replica 3 is being added, so the effective min ISR rises from 2 to 3 once it is in sync.
         let before = PartitionRegistration {
             replicas: nodes(&[1, 2, 3]),

@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn groups_are_limited_by_what_brokers_set() {
-        let judge = |name, value, limit: Option<&str>| {
+        let outcome = |name, value, limit: Option<&str>| {
             let limit = limit.map(str::to_owned);
             match validate_group([(name, value)].into_iter(), &|_| limit.clone()) {
                 Ok(()) => "legal".to_owned(),
@@ -374,14 +374,14 @@ mod tests {
             }
         };
         let text = [
-            judge("consumer.session.timeout.ms", "45000", None),
-            judge("consumer.session.timeout.ms", "44999", None),
-            judge("consumer.session.timeout.ms", "60001", None),
-            judge("consumer.session.timeout.ms", "46000", Some("50000")),
-            judge("streams.num.standby.replicas", "3", None),
-            judge("share.delivery.count.limit", "1", None),
-            judge("share.renew.acknowledge.enable", "perhaps", None),
-            judge("unknown", "1", None),
+            outcome("consumer.session.timeout.ms", "45000", None),
+            outcome("consumer.session.timeout.ms", "44999", None),
+            outcome("consumer.session.timeout.ms", "60001", None),
+            outcome("consumer.session.timeout.ms", "46000", Some("50000")),
+            outcome("streams.num.standby.replicas", "3", None),
+            outcome("share.delivery.count.limit", "1", None),
+            outcome("share.renew.acknowledge.enable", "perhaps", None),
+            outcome("unknown", "1", None),
         ];
         expect_test::expect![[r#"
             legal

@@ -62,7 +62,7 @@ pub use intent::{Drain, MoveCause, NodeIntent, PlannedMove};
 pub use log_ends::choice::{ChosenLeader, LogTail, PendingElection};
 pub use log_ends::{LogEnd, LogEnds};
 pub use operation::{
-    Advanced, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage,
+    AdvanceMovesResult, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage,
 };
 pub use quorum_recovery::QuorumRecovery;
 pub use quota::{

@@ -96,12 +96,12 @@ impl MetadataImage {
         let contested = named
             .chain(all)
             .filter_map(|(topic, id): (&TopicImage, PartitionId)| {
-                let rivals = self.rivals(topic.partition(id)?);
-                (!rivals.is_empty()).then_some(((topic.id, id), rivals))
+                let unclean_candidates = self.unclean_candidates(topic.partition(id)?);
+                (!unclean_candidates.is_empty()).then_some(((topic.id, id), unclean_candidates))
             });
         let mut logs: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
-        for (partition, rivals) in contested.take(MAX_RECORDS_PER_USER_REQUEST) {
-            for node in rivals {
+        for (partition, unclean_candidates) in contested.take(MAX_RECORDS_PER_USER_REQUEST) {
+            for node in unclean_candidates {
                 logs.entry(node).or_default().push(partition);
             }
         }
@@ -109,7 +109,7 @@ impl MetadataImage {
     }
 
     /// Returns the running replicas of an offline partition, or an empty list if the partition has a leader.
-    pub(crate) fn rivals(&self, state: &PartitionRegistration) -> Vec<NodeId> {
+    pub(crate) fn unclean_candidates(&self, state: &PartitionRegistration) -> Vec<NodeId> {
         let replicas = state
             .replicas
             .iter()

@@ -229,7 +229,7 @@ impl From<ApiError> for Plan {
 
 /// The result of advancing the planned moves by one step.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Advanced {
+pub struct AdvanceMovesResult {
     /// The number of moves that completed.
     pub finished: u32,
     /// Nodes that were unregistered at the end of their removal.

@@ -24,14 +24,14 @@ pub(crate) fn candidates<'a>(
     image: &'a MetadataImage,
     voters: &BTreeSet<NodeId>,
 ) -> Vec<Candidate<'a>> {
-    let is_able = |broker: &BrokerRegistration| broker.is_active() && broker.is_healthy();
-    let is_room = image.brokers_for_replicas().any(is_able);
+    let is_usable = |broker: &BrokerRegistration| broker.is_active() && broker.is_healthy();
+    let has_healthy_broker = image.brokers_for_replicas().any(is_usable);
     let mut candidates: Vec<_> = image
         .brokers()
         .map(|broker| Candidate {
             node: broker.node,
             rack: broker.rack.as_deref(),
-            active: broker.is_active() && (is_able(broker) || !is_room),
+            active: broker.is_active() && (is_usable(broker) || !has_healthy_broker),
         })
         .collect();
     for voter in voters {

@@ -165,7 +165,7 @@ impl<'a> Planner<'a> {
         self.assign(index, replicas);
     }
 
-    fn give_up(&mut self, index: Index, reason: String) {
+    fn mark_unplaced(&mut self, index: Index, reason: String) {
         let partition = &self.partitions[index];
         self.unplaced.push(Unplaced {
             topic: self.topics[partition.topic].0.name.to_string(),
@@ -187,7 +187,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the reason why a node lacks the capacity for a replica of the partition, or `None` if the replica fits.
-    fn lack_of_room(&self, index: Index, id: NodeId) -> Option<&'static str> {
+    fn capacity_problem(&self, index: Index, id: NodeId) -> Option<&'static str> {
         let node = &self.nodes[&id];
         // A tenth of the usable disk space stays free for the records that are produced while the moves run.
         let needed = node.incoming.saturating_add(self.partitions[index].bytes);
@@ -222,7 +222,9 @@ impl<'a> Planner<'a> {
         let partition = &self.partitions[index];
         let free = || self.targets().filter(|n| !partition.replicas.contains(n));
         let best = free()
-            .filter(|n| partition.state.isr.contains(n) || self.lack_of_room(index, *n).is_none())
+            .filter(|n| {
+                partition.state.isr.contains(n) || self.capacity_problem(index, *n).is_none()
+            })
             .min_by_key(|id| {
                 let node = &self.nodes[id];
                 let in_rack = self.in_rack_of(index, *id, replacing);
@@ -232,7 +234,7 @@ impl<'a> Planner<'a> {
             });
         best.ok_or_else(|| {
             let lacks = free().filter_map(|node| {
-                let lack = self.lack_of_room(index, node)?;
+                let lack = self.capacity_problem(index, node)?;
                 Some(format!("node {node} has {lack}"))
             });
             let lacks: Vec<_> = lacks.collect();
@@ -267,7 +269,7 @@ impl<'a> Planner<'a> {
                 match self.pick(index, Some(*id)) {
                     Ok(to) => self.replace(index, *id, to),
                     Err(_) if may_shrink && can_shrink => self.remove(index, *id),
-                    Err(reason) => self.give_up(index, reason),
+                    Err(reason) => self.mark_unplaced(index, reason),
                 }
             }
         }
@@ -278,7 +280,7 @@ impl<'a> Planner<'a> {
         for index in self.partitions_of(topic) {
             while self.partitions[index].replicas.len() != factor {
                 if let Err(reason) = self.step_towards(index, factor) {
-                    self.give_up(index, reason);
+                    self.mark_unplaced(index, reason);
                     break;
                 }
             }
@@ -323,13 +325,13 @@ impl<'a> Planner<'a> {
             } else if !self.image.is_active(*node) {
                 Some(format!("node {node} is down"))
             } else {
-                let lack = self.lack_of_room(index, *node)?;
+                let lack = self.capacity_problem(index, *node)?;
                 Some(format!("node {node} has {lack}"))
             }
         });
         let offline = || partition.state.leader.is_none().then(|| OFFLINE.to_owned());
         match obstacle.or_else(offline) {
-            Some(reason) => self.give_up(index, reason),
+            Some(reason) => self.mark_unplaced(index, reason),
             None => self.assign(index, replicas.to_vec()),
         }
     }

@@ -23,13 +23,13 @@ impl PartitionRegistration {
     pub fn replication_factor(&self) -> usize {
         match &self.reassignment {
             Some(reassignment) => reassignment.former.len(),
-            None => self.copies(),
+            None => self.established_replica_count(),
         }
     }
 
     /// The number of replicas that have been in the ISR at least once since they were added. The other replicas may be
     /// empty.
-    pub(crate) fn copies(&self) -> usize {
+    pub(crate) fn established_replica_count(&self) -> usize {
         self.replicas.len().saturating_sub(self.adding.len())
     }
 
@@ -98,10 +98,12 @@ impl PartitionRegistration {
             return;
         };
         let is_new = |node: &&NodeId| !former.contains(node);
-        let coming = target.iter().filter(is_new).count();
+        let added_count = target.iter().filter(is_new).count();
         // This count includes the replicas left over from an earlier, abandoned reassignment, which are removed too.
-        let going = self.replicas.len() - target.len();
-        let mut awaited = target.iter().filter(|n| coming < going || is_new(n));
+        let removed_count = self.replicas.len() - target.len();
+        let mut awaited = target
+            .iter()
+            .filter(|n| added_count < removed_count || is_new(n));
         if awaited.all(|node| self.isr.contains(node)) && self.is_safe_with(target, min_isr) {
             self.isr.retain(|node| target.contains(node));
             self.replicas.clone_from(target);

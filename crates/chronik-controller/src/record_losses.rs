@@ -85,7 +85,7 @@ pub(crate) fn decide(
                 ErrorCode::UnsupportedVersion,
                 format!("node {node} runs an older release"),
             )),
-            None => Ok(vec![one_more(
+            None => Ok(vec![increment_record(
                 image,
                 topic,
                 partition,
@@ -116,13 +116,13 @@ pub(crate) fn add_for_unclean_elections(image: &MetadataImage, records: &mut Vec
             && image
                 .running_node_without(ChronikVersion::AppliedFiles)
                 .is_none())
-        .then(|| one_more(image, *topic, *partition, epoch))
+        .then(|| increment_record(image, *topic, *partition, epoch))
     };
     let losses: Vec<_> = records.iter().filter_map(loss).collect();
     records.extend(losses);
 }
 
-fn one_more(
+fn increment_record(
     image: &MetadataImage,
     topic: TopicId,
     partition: PartitionId,

@@ -10,7 +10,7 @@ use chronik_types::{
 
 use crate::acl::Acl;
 use crate::error::ItemResult;
-use crate::operation::{Advanced, Plan};
+use crate::operation::{AdvanceMovesResult, Plan};
 use crate::record::{ConfigResource, PartitionRegistration};
 use crate::request::TopicRef;
 
@@ -117,7 +117,7 @@ pub enum ControllerResponse {
     /// The operation's plan, or the reason why the operation was refused.
     Operate(Plan),
     /// The moves and node removals that this step completed.
-    AdvanceMoves(Advanced),
+    AdvanceMoves(AdvanceMovesResult),
 }
 
 impl ControllerResponse {

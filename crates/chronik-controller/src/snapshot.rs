@@ -67,7 +67,7 @@ impl MetadataImage {
             true => partitions.map(|state| state.version()).max().unwrap_or(1) + 1,
             false => 4,
         };
-        let of_partitions = partition_version(version);
+        let partition_format = partition_version(version);
         w.u8(version);
         w.option(self.applied, |w, index| w.u64(index.get()));
         w.option(self.last_decision, |w, index| w.u64(index.get()));
@@ -90,7 +90,7 @@ impl MetadataImage {
             w.str(topic.name.as_str());
             w.count(topic.partitions.len());
             for partition in &topic.partitions {
-                partition.write(&mut w, of_partitions);
+                partition.write(&mut w, partition_format);
             }
         }
         w.count(self.configs.len());
@@ -214,8 +214,8 @@ fn read_broker(r: &mut Reader<'_>, version: u8) -> Result<BrokerRegistration, De
 fn read_topic(r: &mut Reader<'_>, version: u8) -> Result<TopicImage, DecodeError> {
     let id = TopicId::new(r.uuid()?);
     let name = read_topic_name(r)?;
-    let of_partitions = partition_version(version);
-    let partitions = r.list(|r| PartitionRegistration::read(r, of_partitions))?;
+    let partition_format = partition_version(version);
+    let partitions = r.list(|r| PartitionRegistration::read(r, partition_format))?;
     Ok(TopicImage {
         id,
         name,

@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_refused_in_kafkas_words() {
+    fn invalid_values_are_refused_with_kafkas_messages() {
         let refused = |name, value| {
             validate_topic([(name, value)].into_iter())
                 .expect_err("refused")
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cleanup_policy_may_be_empty_and_repeat_itself() {
+    fn a_cleanup_policy_may_be_empty_or_contain_duplicates() {
         for value in ["", " ", "delete", "compact, delete", "delete,delete"] {
             let policy = [("cleanup.policy", value)];
             assert_eq!(validate_topic(policy.into_iter()), Ok(()), "{value:?}");

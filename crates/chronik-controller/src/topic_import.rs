@@ -107,7 +107,7 @@ impl Imported {
 
 /// The leader epoch of new partitions, for a value of [`LEADER_EPOCH`].
 pub(crate) fn first_epoch(value: Option<&str>) -> LeaderEpoch {
-    LeaderEpoch::new(value.and_then(|it| it.trim().parse().ok()).unwrap_or(0))
+    LeaderEpoch::new(value.and_then(|text| text.trim().parse().ok()).unwrap_or(0))
 }
 
 fn check_state(image: &MetadataImage, configs: &Configs) -> ItemResult<()> {

@@ -189,9 +189,9 @@ impl Broker {
         }
         let image = self.image();
         let topic = image.topic_by_id(topic);
-        let told = topic.and_then(|topic| topic.partition(partition));
-        let told = told.ok_or(PartitionError::Unknown)?;
-        Err(PartitionError::NotLeader(CurrentLeader::of(told)))
+        let registration = topic.and_then(|topic| topic.partition(partition));
+        let registration = registration.ok_or(PartitionError::Unknown)?;
+        Err(PartitionError::NotLeader(CurrentLeader::of(registration)))
     }
 
     /// Returns the reason for refusing a write of `bytes` if the leader or a follower lacks the disk space.

@@ -73,12 +73,12 @@ struct Shard<S: ServedShard> {
     since: LeaderEpoch,
     commands: mpsc::Sender<Command<S>>,
     /// `None` while the shard is loading.
-    loaded: watch::Receiver<Option<LoadFacts>>,
+    loaded: watch::Receiver<Option<LoadStats>>,
 }
 
 /// The statistics of a shard's load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct LoadFacts {
+struct LoadStats {
     /// Records that could not be read.
     unreadable: u64,
     /// Corrupt ranges that were skipped.
@@ -101,7 +101,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
     }
 
     /// The partition for a coordinator key, such as a group id.
-    fn place(&self, image: &MetadataImage, name: &str) -> Result<PartitionId, ErrorCode> {
+    fn partition_for(&self, image: &MetadataImage, name: &str) -> Result<PartitionId, ErrorCode> {
         let topic = image.topic(S::TOPIC);
         let topic = topic.ok_or(ErrorCode::NotCoordinator)?;
         let partitions = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);
@@ -110,17 +110,17 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
 
     /// Sends a request to a shard. Fails if this node is not the coordinator, is still loading, or cannot commit in
     /// time.
-    async fn ask(
+    async fn submit(
         &self,
         partition: PartitionId,
         request: S::Request,
         memory: Option<RequestReservation>,
     ) -> Result<S::Reply, ErrorCode> {
-        self.ask_verified(partition, request, memory, None).await
+        self.submit_verified(partition, request, memory, None).await
     }
 
     /// Like [`Self::submit`], with the verification guard that allows the request's records to open a transaction.
-    async fn ask_verified(
+    async fn submit_verified(
         &self,
         partition: PartitionId,
         request: S::Request,
@@ -134,17 +134,17 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
     }
 
     /// Runs `read_state` on a shard's state. Fails at once if the shard is loading.
-    async fn look<T: Send + 'static>(
+    async fn read_state<T: Send + 'static>(
         &self,
         partition: PartitionId,
-        look: impl FnOnce(&S) -> T + Send + 'static,
+        read_state: impl FnOnce(&S) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {
         let (reply, answer) = oneshot::channel();
-        let look = move |shard: &S| {
+        let read_state = move |shard: &S| {
             // The caller may have stopped waiting.
-            let _ = reply.send(look(shard));
+            let _ = reply.send(read_state(shard));
         };
-        self.send_now(partition, Command::Inspect(Box::new(look)))
+        self.send_now(partition, Command::Inspect(Box::new(read_state)))
             .await?;
         answer.await.map_err(|_| ErrorCode::NotCoordinator)
     }
@@ -155,7 +155,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
     }
 
     /// The statistics of all loaded shards.
-    fn load_facts(&self) -> Vec<LoadFacts> {
+    fn load_stats(&self) -> Vec<LoadStats> {
         let shards = self.lock_read();
         shards
             .values()
@@ -223,9 +223,12 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         let registration = image
             .topic_by_id(topic)
             .and_then(|topic| topic.partition(partition));
-        let held = self.replicas.get(topic, partition);
+        let replica = self.replicas.get(topic, partition);
         // `led_since` ignores a leadership that dates from before this process registered.
-        let since = held.as_ref().ok().and_then(|held| held.led_since());
+        let since = replica
+            .as_ref()
+            .ok()
+            .and_then(|replica| replica.led_since());
         let mut shards = self.shards.write();
         let served = shards
             .get(&partition)
@@ -236,7 +239,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         // Dropping the handle closes the old shard's queue, which ends its task.
         shards.remove(&partition);
         let mut warm = self.lock_warm();
-        let Ok(held) = held else {
+        let Ok(replica) = replica else {
             // This node has no replica, or the replica manager has logged why it cannot open the log.
             warm.remove(&partition);
             return;
@@ -246,13 +249,13 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             if !leads && warm.get(&partition).is_none_or(|warm| !warm.follows(topic)) {
                 warm.insert(
                     partition,
-                    Warm::start(&self.env, topic, held, &self.settings),
+                    Warm::start(&self.env, topic, replica, &self.settings),
                 );
             }
             return;
         };
         let warm = warm.remove(&partition).filter(|warm| warm.follows(topic));
-        let shard = self.start_shard(image, held, since, Predecessor::Follower(warm));
+        let shard = self.start_shard(image, replica, since, Predecessor::Follower(warm));
         // This command is queued before any request. The queue is new, so it has space.
         let _ = shard
             .commands
@@ -268,11 +271,11 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             shard.topic == topic && shard.loaded.borrow().is_none_or(|facts| facts.damaged > 0)
         };
         if let Some(shard) = shards.get(&id).filter(has_skipped)
-            && let Ok(held) = self.replicas.get(topic, id)
+            && let Ok(replica) = self.replicas.get(topic, id)
         {
             let shard = self.start_shard(
                 image,
-                held,
+                replica,
                 shard.since,
                 Predecessor::Task(shard.loaded.clone()),
             );
@@ -283,11 +286,11 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
     fn start_shard(
         &self,
         image: &MetadataImage,
-        held: Arc<Partition>,
+        replica: Arc<Partition>,
         since: LeaderEpoch,
         predecessor: Predecessor<S>,
     ) -> Shard<S> {
-        let (topic, partition) = held.key();
+        let (topic, partition) = replica.key();
         let (commands, queue) = mpsc::channel(QUEUE_MAX);
         // The metadata is queued before any request. The new queue is empty, so this cannot fail.
         if let Some(metadata) = self.metadata.lock().clone() {
@@ -296,7 +299,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         let (loading, loaded) = watch::channel(None);
         let task = ShardTask {
             env: self.env.clone(),
-            partition: held,
+            partition: replica,
             since,
             settings: self.settings.clone(),
             predecessor,

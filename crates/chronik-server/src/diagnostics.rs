@@ -70,13 +70,13 @@ impl Diagnostics {
         receivers: Receivers,
     ) -> Self {
         let ledger = store::load(&node, &events);
-        let filling = ledger.open().find(|it| {
-            it.finding.is(chronik_findings::code::DISK_FILLING)
-                && it.finding.subject == Subject::node(node.config.node_id)
+        let filling = ledger.open().find(|entry| {
+            entry.finding.is(chronik_findings::code::DISK_FILLING)
+                && entry.finding.subject == Subject::node(node.config.node_id)
         });
         let forecast = Forecast::resume(
             node.clients.now(),
-            filling.and_then(|it| it.finding.since_ms),
+            filling.and_then(|entry| entry.finding.since_ms),
         );
         Self {
             node,
@@ -96,7 +96,7 @@ impl Diagnostics {
 
     /// Runs until it is aborted.
     pub(crate) async fn run(self: Arc<Self>, access: Arc<dyn NodeAccess>) {
-        tokio::join!(biased; Box::pin(self.keep_checking(&access)), Box::pin(self.keep_watching(&access)), Box::pin(self.keep_sending()), Box::pin(self.keep_beating()), Box::pin(self.keep_saving()));
+        tokio::join!(biased; Box::pin(self.keep_checking(&access)), Box::pin(self.keep_watching(&access)), Box::pin(self.keep_sending()), Box::pin(self.keep_sending_heartbeats()), Box::pin(self.keep_saving()));
     }
 
     async fn keep_checking(self: &Arc<Self>, access: &Arc<dyn NodeAccess>) {
@@ -104,13 +104,13 @@ impl Diagnostics {
             tokio::time::sleep(self.interval()).await;
             self.node.clients.end_round();
             if self.node.health.stage() == Stage::Ready {
-                let of_groups = tokio::time::timeout(STEP_MAX, self.judge_groups(access)).await;
+                let of_groups = tokio::time::timeout(STEP_MAX, self.evaluate_groups(access)).await;
                 let of_node = tokio::time::timeout(STEP_MAX, self.check_node()).await;
                 let is_checked = of_node.is_ok();
                 let mut findings = of_node
                     .unwrap_or_else(|_| vec![self.not_checked("has not checked its logs in time")]);
                 findings.extend(of_groups.unwrap_or_else(|_| {
-                    Some(self.not_checked("has not judged its groups in time"))
+                    Some(self.not_checked("has not checked its groups in time"))
                 }));
                 let mut state = self.state.lock();
                 (state.findings, state.rounds) =

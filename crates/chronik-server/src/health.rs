@@ -109,7 +109,7 @@ impl ClusterHealth {
 
     /// Whether a partition that this node leads has had uncommitted records at the same high watermark for the last two
     /// samples.
-    pub(crate) fn has_stood_still(
+    pub(crate) fn is_commit_stalled(
         &self,
         key: TopicIdPartition,
         uncommitted_from: Option<Offset>,

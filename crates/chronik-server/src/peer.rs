@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_and_class_is_found_by_its_number() {
+    fn every_api_key_and_channel_round_trips_through_its_code() {
         for key in PeerApiKey::OWN {
             assert_eq!(PeerApiKey::from_code(key.code()), Some(key));
         }

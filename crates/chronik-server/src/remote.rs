@@ -43,12 +43,12 @@ use chronik_remote::{Archive, ArchiveError, CatalogTopic, Counters, PartitionKey
 use tokio::sync::Notify;
 
 pub(crate) use self::flush::Unflushed;
-use self::led::Led;
+use self::led::LedPartition;
 use self::reader::Reader;
 pub(crate) use self::reader::{Read, search_deadline};
 pub(crate) use self::repair_source::StoreError;
 pub(crate) use self::salvaged::complete_salvaged_logs;
-use self::status::Facts;
+use self::status::BackupState;
 pub(crate) use self::supervisor::run;
 use crate::broker::Broker;
 
@@ -59,8 +59,8 @@ pub(crate) struct Remote {
     archive: OnceLock<Archive>,
     requests: Arc<Counters>,
     /// The partitions that this node leads and backs up, as of the last check.
-    led: Mutex<BTreeMap<PartitionKey, Arc<Led>>>,
-    facts: Mutex<Facts>,
+    led: Mutex<BTreeMap<PartitionKey, Arc<LedPartition>>>,
+    backup_state: Mutex<BackupState>,
     /// Wakes the supervisor, so that it checks the partitions without waiting for the next tick.
     wake: Notify,
     reader: Reader,
@@ -75,7 +75,7 @@ impl Remote {
             archive: OnceLock::new(),
             requests: Arc::default(),
             led: Mutex::default(),
-            facts: Mutex::default(),
+            backup_state: Mutex::default(),
             wake: Notify::new(),
         }
     }
@@ -109,7 +109,7 @@ impl Remote {
         }
     }
 
-    fn all_led(&self) -> Vec<Arc<Led>> {
+    fn all_led(&self) -> Vec<Arc<LedPartition>> {
         self.led.lock().values().cloned().collect()
     }
 }

@@ -151,13 +151,14 @@ impl Shares {
     /// Drops the groups that have neither partitions nor running requests, and returns the remaining groups.
     pub(crate) fn groups(&self) -> Vec<Arc<ShareGroup>> {
         let mut groups = self.groups.lock();
-        groups.retain(|_, it| Arc::strong_count(it) > 1 || !it.partitions.lock().is_empty());
+        groups
+            .retain(|_, group| Arc::strong_count(group) > 1 || !group.partitions.lock().is_empty());
         groups.values().cloned().collect()
     }
 
     pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
         let groups = self.groups();
-        let partitions: Vec<_> = groups.iter().flat_map(|it| it.partitions()).collect();
+        let partitions: Vec<_> = groups.iter().flat_map(|group| group.partitions()).collect();
         scrape.gauge(
             "share_sessions",
             "Open share sessions.",
@@ -165,7 +166,10 @@ impl Shares {
         );
         let help = "Pairs of a share group and a partition whose state this node has loaded as the leader.";
         scrape.gauge("share_partitions", help, partitions.len());
-        let acquired: i64 = partitions.iter().map(|it| it.acquired_records()).sum();
+        let acquired: i64 = partitions
+            .iter()
+            .map(|partition| partition.acquired_records())
+            .sum();
         scrape.gauge(
             "share_acquired_records",
             "Records that members of share groups hold.",

@@ -188,27 +188,34 @@ impl Tables {
             (millis >= 0).then_some(Value::Float(millis as f64 / 1000.0))
         }
         let help = "Rows of a table that this node writes.";
-        gauge("table_rows", help, |it| known(it.rows));
+        gauge("table_rows", help, |report| known(report.rows));
         let help = "Rows that were written with a kafka_error.";
-        gauge("table_bad_rows", help, |it| known(it.bad_rows));
-        let help = "When the latest of them was written, in seconds since 1970, or 0.";
-        gauge("table_bad_row_timestamp_seconds", help, |it| {
-            seconds(it.bad_row_ms)
+        gauge("table_bad_rows", help, |report| known(report.bad_rows));
+        let help =
+            "When the latest row with a kafka_error was written, in seconds since 1970, or 0.";
+        gauge("table_bad_row_timestamp_seconds", help, |report| {
+            seconds(report.bad_row_ms)
         });
         let help = "Committed offsets that the table lacked at its latest round.";
-        gauge("table_lag_offsets", help, |it| known(it.lag_offsets));
+        gauge("table_lag_offsets", help, |report| {
+            known(report.lag_offsets)
+        });
         let help = "Age of the oldest committed record that the table may lack.";
-        gauge("table_lag_seconds", help, |it| seconds(it.complete_age_ms));
+        gauge("table_lag_seconds", help, |report| {
+            seconds(report.complete_age_ms)
+        });
         let help = "1 if the table has not caught up for two intervals and a minute.";
-        gauge("table_behind", help, |it| known(it.is_behind.into()));
+        gauge("table_behind", help, |report| {
+            known(report.is_behind.into())
+        });
         let help =
             "1 if the table's latest round, merge, removal of expired rows or sweep has failed.";
-        gauge("table_failing", help, |it| {
-            known((it.error.is_some() || it.upkeep_error.is_some()).into())
+        gauge("table_failing", help, |report| {
+            known((report.error.is_some() || report.upkeep_error.is_some()).into())
         });
         let help = "When the table's position was last found outside the log, in seconds since 1970, or 0.";
-        gauge("table_gap_timestamp_seconds", help, |it| {
-            seconds(it.gaps.last().map_or(0, |gap| gap.found_ms))
+        gauge("table_gap_timestamp_seconds", help, |report| {
+            seconds(report.gaps.last().map_or(0, |gap| gap.found_ms))
         });
     }
 }

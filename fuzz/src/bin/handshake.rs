@@ -91,7 +91,7 @@ async fn exchange(ours: &Secret, theirs: &Secret, changes: &[u8]) {
 async fn relay(mut ends: [DuplexStream; 2], changes: &[u8]) -> bool {
     let mut is_changed = false;
     for (turn, from) in [0, 1, 0].into_iter().enumerate() {
-        let Ok(original) = frame::read(&mut ends[from], frame::HELLO_BYTES_MAX).await else {
+        let Ok(original) = frame::read(&mut ends[from], frame::HANDSHAKE_BYTES_MAX).await else {
             break;
         };
         let mut message = original.to_vec();

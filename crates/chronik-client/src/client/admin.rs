@@ -75,7 +75,7 @@ impl Client {
         let mut unknown = Retry::new(self.clock(), self.backoff(), patience);
         let mut first_turn = None;
         loop {
-            match self.ask_any(request).await.and_then(&check) {
+            match self.send_to_any(request).await.and_then(&check) {
                 // The caller gets the underlying error, because the duration of the retries is irrelevant here.
                 Err(error) if is_unknown(&error) => unknown
                     .again(error)
@@ -91,14 +91,15 @@ impl Client {
                                 | ErrorCode::CoordinatorLoadInProgress
                         )
                     ) {
-                        first_turn.get_or_insert_with(|| self.0.doubts.load(Ordering::Relaxed));
+                        first_turn
+                            .get_or_insert_with(|| self.0.node_switches.load(Ordering::Relaxed));
                         self.prefer_another_node();
                     }
                     let retried = retry.again(error).await;
                     // If all retries failed, the client returns to the original node: no other node did better, and a
                     // node with an empty disk has less metadata.
                     if let (Err(_), Some(turn)) = (&retried, first_turn) {
-                        self.0.doubts.store(turn, Ordering::Relaxed);
+                        self.0.node_switches.store(turn, Ordering::Relaxed);
                     }
                     retried?;
                 }
@@ -171,8 +172,8 @@ impl Client {
             topics: Vec::new(),
             ..request.clone()
         };
-        let response = match self.ask_any(&request).await {
-            Err(ClientError::Encode { .. }) => self.ask_any(&old).await?,
+        let response = match self.send_to_any(&request).await {
+            Err(ClientError::Encode { .. }) => self.send_to_any(&old).await?,
             other => other?,
         };
         let result = first(ApiKey::DeleteTopics, name, response.responses)?;

@@ -28,7 +28,7 @@ const MANY_GROUPS_MIN: i16 = 8;
 /// The first version of OffsetFetch that has `require_stable` (Kafka 2.5).
 const STABLE_MIN: i16 = 7;
 /// How long to wait for the end offsets of a share group's partitions.
-const ENDS_PATIENCE: Duration = Duration::from_secs(5);
+const END_OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A committed offset, or the start offset of a share group.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -118,7 +118,7 @@ impl Client {
             found
                 .share_lags
                 .as_ref()
-                .and_then(|it| it.get(partition_key))
+                .and_then(|lags| lags.get(partition_key))
                 == Some(&0)
         };
         let mut groups = share_positions(connection, names, topics).await?;
@@ -134,8 +134,11 @@ impl Client {
         }
         let mut bounds = BTreeMap::new();
         if !done.is_empty() {
-            bounds = self.log_bounds(done, ENDS_PATIENCE).await;
-            if let Some(((topic, id), _)) = bounds.iter().find(|(_, it)| it.end.is_none()) {
+            bounds = self.log_bounds(done, END_OFFSETS_TIMEOUT).await;
+            if let Some(((topic, id), _)) = bounds
+                .iter()
+                .find(|(_, log_bounds)| log_bounds.end.is_none())
+            {
                 let (api, subject) = (ApiKey::ListOffsets, format!("{topic}-{id}"));
                 return Err(ClientError::Incomplete { api, subject });
             }
@@ -145,7 +148,7 @@ impl Client {
             let commits = found.offsets.iter().map(|(partition_key, start)| {
                 let end = bounds
                     .get(partition_key)
-                    .and_then(|it| it.end)
+                    .and_then(|log_bounds| log_bounds.end)
                     .filter(|_| is_done(&found, partition_key));
                 let (offset, metadata) = (end.map_or(*start, |end| end.max(*start)), String::new());
                 (partition_key.clone(), Commit { offset, metadata })
@@ -168,7 +171,7 @@ impl Client {
         Box::pin(async move {
             let commits = commits.iter();
             let commits: Vec<_> =
-                (commits.map(|(at, it)| (at, it.offset, &*it.metadata))).collect();
+                (commits.map(|(at, commit)| (at, commit.offset, &*commit.metadata))).collect();
             for commits in commits.chunks(OFFSETS_PER_COMMIT) {
                 self.commit_without_member(group, commits).await?;
             }
@@ -233,12 +236,12 @@ async fn committed(
 fn as_group(name: &Str, response: m::OffsetFetchResponse) -> OffsetFetchResponseGroup {
     let topics = response.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter();
-        let partitions = partitions.map(|it| OffsetFetchResponsePartitions {
-            partition_index: it.partition_index,
-            committed_offset: it.committed_offset,
-            committed_leader_epoch: it.committed_leader_epoch,
-            metadata: it.metadata,
-            error_code: it.error_code,
+        let partitions = partitions.map(|partition| OffsetFetchResponsePartitions {
+            partition_index: partition.partition_index,
+            committed_offset: partition.committed_offset,
+            committed_leader_epoch: partition.committed_leader_epoch,
+            metadata: partition.metadata,
+            error_code: partition.error_code,
         });
         OffsetFetchResponseTopics {
             name: topic.name,

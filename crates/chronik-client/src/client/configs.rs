@@ -216,7 +216,7 @@ impl Client {
             include_synonyms: with_details,
             include_documentation: with_details,
         };
-        self.ask_target(target, &request, |response| {
+        self.send_for_target(target, &request, |response| {
             documented(first(ApiKey::DescribeConfigs, &name, response.results)?)
         })
         .await
@@ -271,12 +271,12 @@ impl Client {
                     }
                 }
             }
-            self.ask_target(target, &request, check).await
+            self.send_for_target(target, &request, check).await
         })
     }
 
     /// Sends a request about a node's own settings to that node, and any other request to any node.
-    async fn ask_target<R: Request + 'static, T>(
+    async fn send_for_target<R: Request + 'static, T>(
         &self,
         target: &ConfigTarget,
         request: &R,

@@ -18,7 +18,7 @@ pub(crate) enum CoordinatorKey<'a> {
 impl Client {
     /// Sends a request to a coordinator, and retries while the failure is retriable. Returns the
     /// coordinator's address and the result of `check`.
-    pub(crate) async fn coordinated<R: Request + 'static, T>(
+    pub(crate) async fn call_coordinator<R: Request + 'static, T>(
         &self,
         key: CoordinatorKey<'_>,
         request: &R,
@@ -54,7 +54,7 @@ impl Client {
             coordinator_keys: vec![name.into()],
             ..Default::default()
         };
-        let response = match self.ask_any(&request).await {
+        let response = match self.send_to_any(&request).await {
             // Before Kafka 3.0, FindCoordinator takes a single key, in a different field.
             Err(ClientError::Encode { .. }) => self.find_single(key_type, name).await?,
             response => response?,
@@ -74,7 +74,7 @@ impl Client {
             key_type,
             ..Default::default()
         };
-        let found = self.ask_any(&request).await?;
+        let found = self.send_to_any(&request).await?;
         let coordinator = Coordinator {
             key: request.key,
             node_id: found.node_id,

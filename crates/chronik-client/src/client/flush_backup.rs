@@ -13,7 +13,7 @@ use super::Client;
 use crate::ClientError;
 
 /// The longest wait within one request.
-const SLICE: Duration = Duration::from_secs(10);
+const WAIT_PER_REQUEST_MAX: Duration = Duration::from_secs(10);
 /// The extra time that a response may take beyond the requested wait.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
@@ -92,16 +92,16 @@ impl Client {
                 let problem = loop {
                     let left = deadline.since(client.clock().now());
                     match client
-                        .flush_at(&addr, request.clone(), left.min(SLICE))
+                        .flush_at(&addr, request.clone(), left.min(WAIT_PER_REQUEST_MAX))
                         .await
                     {
-                        Ok(it)
-                            if it.error_code == ErrorCode::RequestTimedOut.code()
-                                && left > SLICE => {}
-                        Ok(it) if !it.has_store => {
+                        Ok(response)
+                            if response.error_code == ErrorCode::RequestTimedOut.code()
+                                && left > WAIT_PER_REQUEST_MAX => {}
+                        Ok(response) if !response.has_store => {
                             break Some("it cannot be asked for an upload".to_owned());
                         }
-                        Ok(it) => break it.error_message.map(|text| text.to_string()),
+                        Ok(response) => break response.error_message.map(|text| text.to_string()),
                         Err(error) => break Some(error),
                     }
                 };

@@ -155,7 +155,7 @@ impl Client {
                 ..Default::default()
             };
             let (coordinator, found) = self
-                .coordinated(Group(group), &request, DESCRIBE_MAX, |response| {
+                .call_coordinator(Group(group), &request, DESCRIBE_MAX, |response| {
                     let described = first(ApiKey::DescribeGroups, group, response.groups)?;
                     let code = described.error_code;
                     ClientError::check(ApiKey::DescribeGroups, group, code, None)?;
@@ -195,7 +195,7 @@ impl Client {
             group_ids: vec![group.into()],
             include_authorized_operations: false,
         };
-        let described = self.coordinated(Group(group), &request, 1, |response| {
+        let described = self.call_coordinator(Group(group), &request, 1, |response| {
             let described = first(api, group, response.groups)?;
             let (code, message) = (described.error_code, described.error_message.as_deref());
             if let Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion) =
@@ -239,7 +239,7 @@ impl Client {
             require_stable,
             ..Default::default()
         };
-        let fetched = self.coordinated(Group(group), &request, BY_NAME_MAX, |response| {
+        let fetched = self.call_coordinator(Group(group), &request, BY_NAME_MAX, |response| {
             committed(&first(ApiKey::OffsetFetch, group, response.groups)?)
         });
         Ok(fetched.await?.1)
@@ -297,7 +297,7 @@ impl Client {
             topics: topics.collect(),
             ..Default::default()
         };
-        let committed = self.coordinated(Group(group), &request, BY_NAME_MAX, |response| {
+        let committed = self.call_coordinator(Group(group), &request, BY_NAME_MAX, |response| {
             for topic in response.topics {
                 for part in topic.partitions {
                     let subject = format!("{}-{}", topic.name, part.partition_index);
@@ -329,7 +329,7 @@ impl Client {
                 }],
             };
             let api = ApiKey::OffsetDelete;
-            let deleted = self.coordinated(Group(group), &request, 0, |response| {
+            let deleted = self.call_coordinator(Group(group), &request, 0, |response| {
                 ClientError::check(api, group, response.error_code, None)?;
                 let mut results = first(api, topic, response.topics)?.partitions.into_iter();
                 results
@@ -345,7 +345,7 @@ impl Client {
             let request = m::DeleteGroupsRequest {
                 groups_names: vec![group.into()],
             };
-            self.coordinated(Group(group), &request, i16::MAX, |response| {
+            self.call_coordinator(Group(group), &request, i16::MAX, |response| {
                 let result = first(ApiKey::DeleteGroups, group, response.results)?;
                 ClientError::check(ApiKey::DeleteGroups, group, result.error_code, None)
             })

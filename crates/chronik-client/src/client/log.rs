@@ -150,7 +150,7 @@ impl Client {
                 match self.list_once(topic, &missing, isolation, &mut found).await {
                     Ok(()) => return Ok(found),
                     Err(error) => {
-                        self.doubt(topic);
+                        self.mark_metadata_stale(topic);
                         retry.again(error).await?;
                     }
                 }
@@ -271,7 +271,7 @@ impl Client {
             .filter(|(first, last)| first.0 == last.0)
             .map(|(first, _)| [first.0.as_str()]);
         let (cluster, _) = self
-            .ask_metadata(only.as_ref().map(|only| &only[..]), IfMissing::Fail)
+            .fetch_metadata(only.as_ref().map(|only| &only[..]), IfMissing::Fail)
             .await?;
         let mut by_leader: BTreeMap<String, BTreeMap<String, Vec<PartitionId>>> = BTreeMap::new();
         missing.retain(|(topic, partition)| {
@@ -287,22 +287,23 @@ impl Client {
             led.entry(topic.clone()).or_default().push(*partition);
             true
         });
-        let mut asked = JoinSet::new();
+        let mut requests = JoinSet::new();
         for (addr, partitions) in by_leader {
             let client = self.clone();
-            asked.spawn(async move { client.positions_at(&addr, &partitions, spec).await });
+            requests.spawn(async move { client.positions_at(&addr, &partitions, spec).await });
         }
-        while let Some(told) = asked.join_next().await {
-            let Ok(told) = told.expect("nobody aborts a question") else {
+        while let Some(response) = requests.join_next().await {
+            let Ok(response) = response.expect("request tasks are never aborted") else {
                 continue;
             };
-            for topic in told.topics {
-                for answer in topic.partitions {
-                    let id = PartitionId::new(answer.partition_index);
+            for topic in response.topics {
+                for listed in topic.partitions {
+                    let id = PartitionId::new(listed.partition_index);
                     let partition_key = (topic.name.to_string(), id);
-                    let is_told = answer.error_code == ErrorCode::None.code() && answer.offset >= 0;
-                    if is_told && missing.remove(&partition_key) {
-                        found.insert(partition_key, Offset::new(answer.offset));
+                    let is_found =
+                        listed.error_code == ErrorCode::None.code() && listed.offset >= 0;
+                    if is_found && missing.remove(&partition_key) {
+                        found.insert(partition_key, Offset::new(listed.offset));
                     }
                 }
             }
@@ -310,7 +311,7 @@ impl Client {
         let Some((topic, partition)) = missing.first() else {
             return Ok(());
         };
-        self.doubt(topic);
+        self.mark_metadata_stale(topic);
         Err(ClientError::NoLeader {
             topic: topic.clone(),
             partition: *partition,
@@ -356,7 +357,7 @@ impl Client {
                 match self.delete_records_once(topic, partition, offset).await {
                     Ok(low_watermark) => return Ok(low_watermark),
                     Err(error) => {
-                        self.doubt(topic);
+                        self.mark_metadata_stale(topic);
                         retry.again(error).await?;
                     }
                 }
@@ -382,24 +383,28 @@ impl Client {
             let mut responses = tokio::task::JoinSet::new();
             for (addr, offsets) in by_leader {
                 let (client, topic) = (self.clone(), topic.to_owned());
-                responses.spawn(async move { client.ask_to_delete(&addr, &topic, &offsets).await });
+                responses.spawn(async move {
+                    client.send_delete_records(&addr, &topic, &offsets).await
+                });
             }
             let responses = responses.join_all().await.into_iter().flatten();
             let results = responses
-                .flat_map(|it| it.topics)
-                .flat_map(|it| it.partitions);
-            let starts = results.filter(|it| it.error_code == 0).map(|it| {
-                (
-                    PartitionId::new(it.partition_index),
-                    Offset::new(it.low_watermark),
-                )
-            });
+                .flat_map(|response| response.topics)
+                .flat_map(|topic_result| topic_result.partitions);
+            let starts = results
+                .filter(|result| result.error_code == 0)
+                .map(|result| {
+                    (
+                        PartitionId::new(result.partition_index),
+                        Offset::new(result.low_watermark),
+                    )
+                });
             chronik_types::CollectBTree::collect_btree(starts)
         })
     }
 
     /// Sends one DeleteRecords request. An offset of `None` stands for the high watermark.
-    async fn ask_to_delete(
+    async fn send_delete_records(
         &self,
         addr: &str,
         topic: &str,
@@ -426,7 +431,8 @@ impl Client {
         offset: Option<Offset>,
     ) -> Result<Offset, ClientError> {
         let leader = self.leader(topic, partition).await?;
-        let response = (self.ask_to_delete(&leader.addr, topic, &[(partition, offset)])).await?;
+        let response =
+            (self.send_delete_records(&leader.addr, topic, &[(partition, offset)])).await?;
         let subject = format!("{topic}-{partition}");
         let result = first(ApiKey::DeleteRecords, &subject, response.topics)?;
         let result = first(ApiKey::DeleteRecords, &subject, result.partitions)?;

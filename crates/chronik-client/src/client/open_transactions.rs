@@ -144,7 +144,7 @@ impl Client {
             include_topic_authorized_operations: true,
             ..MetadataRequest::default()
         };
-        let topics = self.ask_any(&request).await?.topics.into_iter();
+        let topics = self.send_to_any(&request).await?.topics.into_iter();
         // A negative value means that the broker did not report the authorized operations.
         let unreadable = topics.filter(|topic| {
             let operations = topic.topic_authorized_operations;

@@ -45,7 +45,10 @@ impl Client {
                     may_be_accepted |= error.outcome_unknown() || error.code().is_some();
                 };
                 let read = |_: &str, response| Plan::read(response);
-                match self.ask_in_turn(&request, timeout, read, note).await {
+                match self
+                    .send_to_each_in_turn(&request, timeout, read, note)
+                    .await
+                {
                     Ok(plan) => break plan,
                     Err(error) => retry.again(error).await?,
                 }
@@ -99,7 +102,7 @@ impl Client {
                 ClientError::check(ApiKey::DescribeOperations, "", response.error_code, message)?;
                 Ok(Operations::read(addr, response))
             };
-            let described = self.ask_in_turn(&request, DESCRIBE_TIMEOUT, read, |_| {});
+            let described = self.send_to_each_in_turn(&request, DESCRIBE_TIMEOUT, read, |_| {});
             let described = described.await?;
             let known = self.cluster();
             let mut nodes = described.nodes.iter();
@@ -180,7 +183,7 @@ impl Client {
     /// Sends a request to one node after another until it gets a final response. `on_failure` is called for each
     /// failure that leads to trying the next node. If all nodes fail, the most informative error is returned, or the
     /// first of several equally informative ones.
-    async fn ask_in_turn<R: Request + 'static, T>(
+    async fn send_to_each_in_turn<R: Request + 'static, T>(
         &self,
         request: &R,
         timeout: Duration,
@@ -204,7 +207,7 @@ impl Client {
                 },
             };
             // The next request begins with the next node.
-            self.0.doubts.fetch_add(1, Ordering::Relaxed);
+            self.0.node_switches.fetch_add(1, Ordering::Relaxed);
             on_failure(&error);
             failure = std::cmp::max_by_key(error, failure, informativeness);
             if self.clock().now().since(started) > self.options().patience {

@@ -104,7 +104,10 @@ impl Client {
             };
             let denied = ErrorCode::GroupAuthorizationFailed.code();
             self.try_any(&request, |response| {
-                Ok(response.groups.iter().all(|it| it.error_code != denied))
+                Ok(response
+                    .groups
+                    .iter()
+                    .all(|group| group.error_code != denied))
             })
             .await
         })
@@ -124,8 +127,10 @@ impl Client {
                 let hidden = response
                     .transaction_states
                     .iter()
-                    .filter(|it| it.error_code == denied);
-                Ok(hidden.map(|it| it.transactional_id.to_string()).collect())
+                    .filter(|state| state.error_code == denied);
+                Ok(hidden
+                    .map(|state| state.transactional_id.to_string())
+                    .collect())
             })
             .await
         })

@@ -45,10 +45,10 @@ impl DamageReport {
                 *node,
             )
         };
-        let is_first = |one: &&(NodeId, DamagedRange)| {
+        let is_first = |candidate: &&(NodeId, DamagedRange)| {
             self.ranges
                 .iter()
-                .all(|other| !overlap(&one.1, &other.1) || rank(one) <= rank(other))
+                .all(|other| !overlap(&candidate.1, &other.1) || rank(candidate) <= rank(other))
         };
         self.ranges
             .iter()

@@ -77,7 +77,7 @@ impl From<DescribedDelivery> for ShareDelivery {
             redelivered: described.redelivered,
             letters_written: described.dead_letters_written,
             letters_dropped: described.dead_letters_dropped,
-            fault: described.dead_letter_fault.map(|it| it.to_string()),
+            fault: described.dead_letter_fault.map(|fault| fault.to_string()),
             is_dropping: described.is_dropping,
         }
     }

@@ -27,7 +27,7 @@ impl Client {
                 return self.group_offsets(group).await.map(Positions::from);
             }
             let request = offsets_request(&[group.into()]);
-            let fetched = self.coordinated(Group(group), &request, 1, |response| {
+            let fetched = self.call_coordinator(Group(group), &request, 1, |response| {
                 let api = ApiKey::DescribeShareGroupOffsets;
                 positions(&first(api, group, response.groups)?)
             });
@@ -62,7 +62,7 @@ impl Client {
                 topics: topics.collect(),
             };
             let api = ApiKey::AlterShareGroupOffsets;
-            let altered = self.coordinated(Group(group), &request, 0, |response| {
+            let altered = self.call_coordinator(Group(group), &request, 0, |response| {
                 let message = response.error_message.as_deref();
                 ClientError::check(api, group, response.error_code, message)?;
                 for topic in &response.responses {
@@ -93,7 +93,7 @@ impl Client {
                 }],
             };
             let api = ApiKey::DeleteShareGroupOffsets;
-            let deleted = self.coordinated(Group(group), &request, 0, |response| {
+            let deleted = self.call_coordinator(Group(group), &request, 0, |response| {
                 let message = response.error_message.as_deref();
                 ClientError::check(api, group, response.error_code, message)?;
                 let result = first(api, topic, response.responses)?;
@@ -119,7 +119,7 @@ impl Client {
             group_ids: vec![group.into()],
             include_authorized_operations: false,
         };
-        let found = self.coordinated(Group(group), &request, 1, |response| {
+        let found = self.call_coordinator(Group(group), &request, 1, |response| {
             let found = first(api, group, response.groups)?;
             if let Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion) =
                 ErrorCode::from_code(found.error_code)

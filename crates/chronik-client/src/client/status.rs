@@ -178,7 +178,7 @@ impl Client {
 
     /// Describes the metadata quorum through the node at `addr`.
     pub(crate) async fn quorum_at(&self, addr: &str) -> Result<Quorum, ClientError> {
-        read_quorum(self.ask_at(Some(addr), &quorum_request()).await?)
+        read_quorum(self.send_at(Some(addr), &quorum_request()).await?)
     }
 
     /// Returns the registered nodes according to the node at `addr`, or according to any node if `addr` is `None`.
@@ -192,7 +192,7 @@ impl Client {
                 include_fenced_brokers: true,
                 ..Default::default()
             };
-            let response = self.ask_at(addr, &request).await?;
+            let response = self.send_at(addr, &request).await?;
             let message = response.error_message.as_deref();
             ClientError::check(ApiKey::DescribeCluster, "", response.error_code, message)?;
             let nodes = response.brokers.into_iter().map(|broker| {
@@ -261,7 +261,7 @@ impl Client {
                 topics: Some(Vec::new()),
                 ..Default::default()
             };
-            let response = self.ask_at(Some(addr), &request).await?;
+            let response = self.send_at(Some(addr), &request).await?;
             ClientError::check(ApiKey::DescribeLogDirs, "", response.error_code, None)?;
             let disks = response.results.iter().filter_map(|dir| {
                 Some(NodeDisk {
@@ -312,7 +312,7 @@ impl Client {
             // Reassignments are listed both before and after the topics, so that a new replica does not appear to lag
             // if its move begins or ends in between. Apache Kafka does not list them while it has no controller.
             let list = m::ListPartitionReassignmentsRequest::default();
-            let before = self.ask_at(addr, &list).await.ok();
+            let before = self.send_at(addr, &list).await.ok();
             let mut topics = BTreeMap::<String, ReplicatedTopic>::new();
             let mut request = m::DescribeTopicPartitionsRequest {
                 response_partition_limit: PAGE,
@@ -320,7 +320,7 @@ impl Client {
                 ..Default::default()
             };
             loop {
-                let response = self.ask_at(addr, &request).await?;
+                let response = self.send_at(addr, &request).await?;
                 for topic in response.topics {
                     let Some(name) = topic.name else { continue };
                     let known = topics.entry(name.to_string()).or_default();
@@ -341,7 +341,7 @@ impl Client {
                 });
             }
             let after = match &before {
-                Some(listed) if listed.error_code == 0 => self.ask_at(addr, &list).await.ok(),
+                Some(listed) if listed.error_code == 0 => self.send_at(addr, &list).await.ok(),
                 _ => None,
             };
             let moving = before.into_iter().chain(after);
@@ -361,14 +361,14 @@ impl Client {
         })
     }
 
-    async fn ask_at<R: Request + 'static>(
+    async fn send_at<R: Request + 'static>(
         &self,
         addr: Option<&str>,
         request: &R,
     ) -> Result<R::Response, ClientError> {
         match addr {
             Some(addr) => self.connection(addr).await?.ask(request).await,
-            None => self.ask_any(request).await,
+            None => self.send_to_any(request).await,
         }
     }
 }
@@ -489,7 +489,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_told_as_how_long_before_the_leaders_answer_they_were() {
+    fn replica_times_are_reported_as_ages_relative_to_the_leaders_response() {
         let state = |replica_id, log_end_offset, heard, caught_up| ReplicaState {
             replica_id,
             log_end_offset,
@@ -497,7 +497,7 @@ mod tests {
             last_caught_up_timestamp: caught_up,
             ..ReplicaState::default()
         };
-        let told = quorum(PartitionData {
+        let described = quorum(PartitionData {
             leader_id: 2,
             leader_epoch: 4,
             high_watermark: 9,
@@ -506,7 +506,7 @@ mod tests {
             ..PartitionData::default()
         });
         let millis = |ms| Some(Duration::from_millis(ms));
-        let replicas: Vec<_> = told
+        let replicas: Vec<_> = described
             .replicas
             .iter()
             .map(|replica| (replica.voter, replica.heard_ago, replica.caught_up_ago))
@@ -517,7 +517,7 @@ mod tests {
             (false, None, None),
         ];
         assert_eq!(replicas, expected);
-        assert_eq!(told.replicas[2].end, None);
-        assert_eq!(told.replicas[0].directory, None);
+        assert_eq!(described.replicas[2].end, None);
+        assert_eq!(described.replicas[0].directory, None);
     }
 }

@@ -93,7 +93,7 @@ impl Client {
                     Err(error) => retry.again(error).await?,
                     done => return done,
                 }
-                self.doubt(topic);
+                self.mark_metadata_stale(topic);
             }
         })
     }

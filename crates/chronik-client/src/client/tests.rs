@@ -8,7 +8,7 @@ use super::*;
 use crate::fake::{Fake, Fault};
 use crate::lag::LogBounds;
 
-fn impatient() -> ClientOptions {
+fn short_timeouts() -> ClientOptions {
     ClientOptions {
         patience: Duration::from_secs(5),
         unknown_topic_patience: Duration::from_millis(100),
@@ -20,11 +20,13 @@ fn impatient() -> ClientOptions {
 
 async fn client(fake: &Fake) -> Client {
     let bootstrap = ["127.0.0.1:1".to_owned(), fake.addr.clone()];
-    Client::connect_with(&bootstrap, impatient()).await.unwrap()
+    Client::connect_with(&bootstrap, short_timeouts())
+        .await
+        .unwrap()
 }
 
 #[tokio::test]
-async fn the_first_address_that_answers_is_enough() {
+async fn one_reachable_bootstrap_address_is_enough() {
     let fake = Fake::start(&[("t", 3)]).await;
     let client = client(&fake).await;
     assert_eq!(client.cluster().id.as_deref(), Some("fake"));
@@ -37,18 +39,18 @@ async fn the_first_address_that_answers_is_enough() {
 }
 
 #[tokio::test]
-async fn who_told_what_does_not_hold_is_not_the_first_to_be_asked_again() {
+async fn stale_metadata_makes_the_client_try_another_node_first() {
     let fake = Fake::start(&[("t", 1)]).await;
     let client = client(&fake).await;
     let before = client.candidates();
     assert_eq!(client.candidates(), before);
-    client.doubt("t");
+    client.mark_metadata_stale("t");
     let after = client.candidates();
     assert_eq!((after.len(), &after[0]), (before.len(), &before[1]));
 }
 
 #[tokio::test]
-async fn a_server_without_cluster_operations_is_named_and_sent_no_such_request() {
+async fn a_server_without_cluster_operations_causes_a_version_error_and_gets_no_request() {
     let fake = Fake::start(&[]).await;
     let client = client(&fake).await;
     let operated = client.operate(&Operation::Rebalance, false).await;
@@ -61,7 +63,7 @@ async fn a_server_without_cluster_operations_is_named_and_sent_no_such_request()
 }
 
 #[tokio::test]
-async fn nobody_at_any_address_is_told_at_once() {
+async fn connecting_fails_at_once_if_no_address_is_reachable() {
     let error = Client::connect(&["127.0.0.1:1".to_owned()]).await;
     assert!(matches!(error, Err(ClientError::Connect { .. })));
     let error = Client::connect(&[]).await;
@@ -69,7 +71,7 @@ async fn nobody_at_any_address_is_told_at_once() {
 }
 
 #[tokio::test]
-async fn a_topic_that_appears_late_is_waited_for_and_a_missing_one_is_not_for_long() {
+async fn the_client_waits_for_a_late_topic_but_soon_gives_up_on_a_missing_one() {
     let fake = Fake::start(&[]).await;
     let client = client(&fake).await;
     let error = client.topic("t", IfMissing::Fail).await.unwrap_err();
@@ -104,13 +106,15 @@ const EMPTY: LogBounds = LogBounds {
 };
 
 #[tokio::test]
-async fn a_leader_is_asked_once_for_each_bound_of_all_that_it_leads_and_of_nothing_else() {
+async fn log_bounds_sends_each_leader_one_request_per_bound_for_its_own_partitions() {
     let fake = Fake::start(&[("a", 2), ("b", 1)]).await;
     let client = client(&fake).await;
     fake.lock().leaderless.insert(("a".to_owned(), 1));
     let partition_key = |(topic, id): (&str, i32)| (topic.to_owned(), PartitionId::new(id));
     let asked = [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("gone", 0)].map(partition_key);
-    let bounds = client.log_bounds(asked.into(), impatient().patience).await;
+    let bounds = client
+        .log_bounds(asked.into(), short_timeouts().patience)
+        .await;
     let expected = [
         (partition_key(("a", 0)), EMPTY),
         (partition_key(("a", 1)), LogBounds::default()),
@@ -122,14 +126,14 @@ async fn a_leader_is_asked_once_for_each_bound_of_all_that_it_leads_and_of_nothi
 }
 
 #[tokio::test]
-async fn ends_that_are_not_told_are_asked_for_again() {
+async fn log_bounds_are_requested_again_after_a_failure() {
     let fake = Fake::start(&[("t", 1)]).await;
     let client = client(&fake).await;
     let moved = Fault::Code(ErrorCode::NotLeaderOrFollower);
     fake.fail(ApiKey::ListOffsets, [moved, Fault::Lost]);
     let partition_key = ("t".to_owned(), PartitionId::new(0));
     let asked = BTreeSet::from([partition_key.clone()]);
-    let bounds = client.log_bounds(asked, impatient().patience).await;
+    let bounds = client.log_bounds(asked, short_timeouts().patience).await;
     assert_eq!(bounds, BTreeMap::from([(partition_key, EMPTY)]));
 }
 
@@ -157,7 +161,7 @@ async fn retries_end_with_the_last_failure() {
     let fake = Fake::start(&[]).await;
     let options = ClientOptions {
         patience: Duration::from_millis(60),
-        ..impatient()
+        ..short_timeouts()
     };
     let client = Client::connect_with(std::slice::from_ref(&fake.addr), options)
         .await
@@ -170,7 +174,7 @@ async fn retries_end_with_the_last_failure() {
 }
 
 #[tokio::test]
-async fn a_partition_that_does_not_exist_is_told_with_how_many_there_are() {
+async fn the_error_for_an_unknown_partition_includes_the_partition_count() {
     let fake = Fake::start(&[("t", 2)]).await;
     let client = client(&fake).await;
     let error = client.leader("t", PartitionId::new(2)).await.unwrap_err();
@@ -181,7 +185,7 @@ async fn a_partition_that_does_not_exist_is_told_with_how_many_there_are() {
 }
 
 #[tokio::test]
-async fn replicas_whose_files_fail_are_told_from_those_that_only_follow() {
+async fn replicas_with_storage_errors_are_offline_but_healthy_followers_are_not() {
     let fake = Fake::start(&[("t", 2)]).await;
     let client = client(&fake).await;
     let both = BTreeMap::from([(

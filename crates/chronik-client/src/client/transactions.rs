@@ -142,14 +142,15 @@ impl Client {
             let request = m::DescribeTransactionsRequest {
                 transactional_ids: vec![id.into()],
             };
-            let described = self.coordinated(Transaction(id), &request, i16::MAX, |response| {
-                let found = first(api, id, response.transaction_states)?;
-                if found.error_code == ErrorCode::TransactionalIdNotFound.code() {
-                    return Ok(None);
-                }
-                ClientError::check(api, id, found.error_code, None)?;
-                Ok(Some(found))
-            });
+            let described =
+                self.call_coordinator(Transaction(id), &request, i16::MAX, |response| {
+                    let found = first(api, id, response.transaction_states)?;
+                    if found.error_code == ErrorCode::TransactionalIdNotFound.code() {
+                        return Ok(None);
+                    }
+                    ClientError::check(api, id, found.error_code, None)?;
+                    Ok(Some(found))
+                });
             let (coordinator, Some(found)) = described.await? else {
                 return Ok(None);
             };
@@ -188,7 +189,7 @@ impl Client {
                 transaction_timeout_ms: 1,
                 ..Default::default()
             };
-            let fenced = self.coordinated(Transaction(id), &request, i16::MAX, |response| {
+            let fenced = self.call_coordinator(Transaction(id), &request, i16::MAX, |response| {
                 ClientError::check(ApiKey::InitProducerId, id, response.error_code, None)?;
                 Ok(ProducerIdentity {
                     id: ProducerId::new(response.producer_id),

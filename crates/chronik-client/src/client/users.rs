@@ -121,15 +121,17 @@ impl Client {
         credentials: &'a [StoredCredential<'a>],
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            let upsertions = credentials.iter().map(|it| ScramCredentialUpsertion {
-                name: it.user.into(),
-                mechanism: it.mechanism,
-                iterations: it.iterations,
-                salt: it.salt.to_vec().into(),
-                salted_password: scram::random_text().into(),
-                stored_key: it.stored_key.to_vec().into(),
-                server_key: it.server_key.to_vec().into(),
-            });
+            let upsertions = credentials
+                .iter()
+                .map(|credential| ScramCredentialUpsertion {
+                    name: credential.user.into(),
+                    mechanism: credential.mechanism,
+                    iterations: credential.iterations,
+                    salt: credential.salt.to_vec().into(),
+                    salted_password: scram::random_text().into(),
+                    stored_key: credential.stored_key.to_vec().into(),
+                    server_key: credential.server_key.to_vec().into(),
+                });
             let request = m::AlterUserScramCredentialsRequest {
                 deletions: Vec::new(),
                 upsertions: upsertions.collect(),

@@ -34,7 +34,7 @@ pub(super) async fn read(mut reader: impl AsyncRead + Unpin, shared: &Shared) ->
         let id = i32::from_be_bytes(*id);
         match shared.take(id) {
             // The caller may have dropped its future.
-            Some(answer) => drop(answer.send(Ok(frame))),
+            Some(sender) => drop(sender.send(Ok(frame))),
             None => return shared.closed(format!("response with unknown correlation ID {id}")),
         }
     }

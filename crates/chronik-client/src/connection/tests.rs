@@ -39,7 +39,7 @@ fn pair() -> (Connection, Peer) {
     (Connection::over("peer", options, ours), Peer(theirs))
 }
 
-fn named(controller: i32) -> MetadataResponse {
+fn with_controller(controller: i32) -> MetadataResponse {
     MetadataResponse {
         controller_id: controller,
         ..MetadataResponse::default()
@@ -47,7 +47,7 @@ fn named(controller: i32) -> MetadataResponse {
 }
 
 #[tokio::test(start_paused = true)]
-async fn answers_find_their_requests_whatever_their_order() {
+async fn responses_are_matched_to_their_requests_in_any_order() {
     let (connection, mut peer) = pair();
     let request = MetadataRequest::default();
     let (a, b, c) = (
@@ -57,16 +57,19 @@ async fn answers_find_their_requests_whatever_their_order() {
     );
     let (first, second, third) = (peer.read().await, peer.read().await, peer.read().await);
     assert_eq!((first.version, second.version, third.version), (12, 9, 1));
-    peer.answer(third.correlation_id, 1, &named(3)).await;
-    peer.answer(first.correlation_id, 12, &named(1)).await;
-    peer.answer(second.correlation_id, 9, &named(2)).await;
+    peer.answer(third.correlation_id, 1, &with_controller(3))
+        .await;
+    peer.answer(first.correlation_id, 12, &with_controller(1))
+        .await;
+    peer.answer(second.correlation_id, 9, &with_controller(2))
+        .await;
     assert_eq!(a.await.unwrap().controller_id, 1);
     assert_eq!(b.await.unwrap().controller_id, 2);
     assert_eq!(c.await.unwrap().controller_id, 3);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_without_an_answer_times_out_and_takes_the_connection_with_it() {
+async fn a_request_timeout_closes_the_connection() {
     let (connection, mut peer) = pair();
     let request = MetadataRequest::default();
     let slow = connection.send(&request, 12);
@@ -85,19 +88,21 @@ async fn a_request_without_an_answer_times_out_and_takes_the_connection_with_it(
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_does_not_wait_any_more_does_not_disturb_the_others() {
+async fn dropping_a_response_future_does_not_affect_other_requests() {
     let (connection, mut peer) = pair();
     let request = MetadataRequest::default();
     drop(connection.send(&request, 12));
     let waited_for = connection.send(&request, 12);
     let (first, second) = (peer.read().await, peer.read().await);
-    peer.answer(first.correlation_id, 12, &named(1)).await;
-    peer.answer(second.correlation_id, 12, &named(2)).await;
+    peer.answer(first.correlation_id, 12, &with_controller(1))
+        .await;
+    peer.answer(second.correlation_id, 12, &with_controller(2))
+        .await;
     assert_eq!(waited_for.await.unwrap().controller_id, 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn everything_pending_fails_when_the_other_side_hangs_up() {
+async fn all_pending_requests_fail_when_the_server_disconnects() {
     let (connection, mut peer) = pair();
     let request = MetadataRequest::default();
     let (a, b) = (connection.send(&request, 12), connection.send(&request, 12));
@@ -109,7 +114,7 @@ async fn everything_pending_fails_when_the_other_side_hangs_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_is_too_large_or_was_never_asked_for_ends_the_connection() {
+async fn an_oversized_or_unsolicited_response_closes_the_connection() {
     for bytes in [
         &[0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0][..],
         &[0xff, 0xff, 0xff, 0xff],
@@ -126,7 +131,7 @@ async fn an_answer_that_is_too_large_or_was_never_asked_for_ends_the_connection(
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_cannot_be_read_is_told_with_its_api() {
+async fn the_error_for_a_malformed_response_names_its_api() {
     let (connection, mut peer) = pair();
     let answer = connection.send(&MetadataRequest::default(), 12);
     peer.read().await;
@@ -143,19 +148,20 @@ async fn an_answer_that_cannot_be_read_is_told_with_its_api() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_nobody_holds_is_closed() {
+async fn a_connection_closes_when_its_last_handle_is_dropped() {
     let (connection, mut peer) = pair();
     let answer = connection.send(&MetadataRequest::default(), 12);
     drop(connection);
     // The pending response keeps the connection open.
     let request = peer.read().await;
-    peer.answer(request.correlation_id, 12, &named(1)).await;
+    peer.answer(request.correlation_id, 12, &with_controller(1))
+        .await;
     answer.await.unwrap();
     assert_eq!(peer.0.read(&mut [0; 1]).await.unwrap(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_server_is_asked_for_its_versions_in_its_own() {
+async fn api_versions_is_retried_in_a_version_that_an_older_server_supports() {
     let (connection, mut peer) = pair();
     let server = async {
         let newest = peer.read().await;
@@ -188,7 +194,7 @@ async fn an_older_server_is_asked_for_its_versions_in_its_own() {
 }
 
 #[tokio::test]
-async fn connecting_to_nobody_says_so() {
+async fn a_refused_connection_is_reported_with_its_address() {
     let error = Connection::connect("127.0.0.1:1").await.unwrap_err();
     let ClientError::Connect { addr, kind, .. } = error else {
         panic!("{error}");
@@ -258,7 +264,8 @@ async fn a_session_is_renewed_in_time_and_other_requests_wait_for_that() {
         assert!(early.await.is_err());
         peer.end_login(id, ErrorCode::None).await;
         let request = peer.read().await;
-        peer.answer(request.correlation_id, 12, &named(7)).await;
+        peer.answer(request.correlation_id, 12, &with_controller(7))
+            .await;
         assert_eq!(response.await.unwrap().controller_id, 7);
     }
     let id = peer.read_login().await;

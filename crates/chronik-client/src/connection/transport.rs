@@ -76,7 +76,7 @@ pub(super) async fn carry(
         let id = response.first_chunk().copied().map(i32::from_be_bytes);
         match id.and_then(|id| shared.take(id)) {
             // The caller may have dropped its future.
-            Some(answer) => drop(answer.send(Ok(response))),
+            Some(sender) => drop(sender.send(Ok(response))),
             None => return shared.closed("response with an unknown correlation ID".into()),
         }
     }

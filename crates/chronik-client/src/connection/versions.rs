@@ -39,7 +39,7 @@ impl Ranges {
                 ApiKey::InspectTable | ApiKey::EraseTableRows => ChronikVersion::Safeguards,
                 _ => ChronikVersion::Operations,
             };
-            api.is_extension() && feature.is_some_and(|it| it.max_version >= level as i16)
+            api.is_extension() && feature.is_some_and(|feature| feature.max_version >= level as i16)
         };
         let extensions = ApiKey::ALL.iter().filter(is_served);
         ranges.extend(extensions.map(|api| (api.code(), 0..=0)));

@@ -101,16 +101,12 @@ impl Client {
                 ..Default::default()
             };
             let key = CoordinatorKey::Group(group);
-            let checked =
-                self.call_coordinator(
-                    key,
-                    &request,
-                    HEARTBEAT,
-                    |response| match ErrorCode::from_code(response.error_code) {
-                        Some(ErrorCode::GroupIdNotFound | ErrorCode::UnknownMemberId) => Ok(()),
-                        _ => check(group, &response),
-                    },
-                );
+            let checked = self.call_coordinator(key, &request, HEARTBEAT, |response| {
+                match ErrorCode::from_code(response.error_code) {
+                    Some(ErrorCode::GroupIdNotFound | ErrorCode::UnknownMemberId) => Ok(()),
+                    _ => check(group, &response),
+                }
+            });
             let (coordinator, ()) = checked.await?;
             let connection = self.connection(&coordinator).await?;
             match connection.pick_at_most(ApiKey::ConsumerGroupHeartbeat, HEARTBEAT)? {

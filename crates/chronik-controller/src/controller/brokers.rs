@@ -151,7 +151,7 @@ fn end_previous_broker_epoch(
     let unsynced: BTreeSet<_> = request.unsynced.iter().collect_btree();
     let loss = |topic: &TopicImage, id: PartitionId, state: &PartitionRegistration| {
         // A sole replica stays electable, because there is no better copy.
-        let worst = if state.copies() == 1 && (same_directory || returns) {
+        let worst = if state.established_replica_count() == 1 && (same_directory || returns) {
             Loss::Tail
         } else {
             Loss::Everything
@@ -431,7 +431,7 @@ pub(super) fn remove(
         ));
     }
     let loss = |_: &TopicImage, _, state: &PartitionRegistration| {
-        (state.copies() > 1).then_some(Loss::Everything)
+        (state.established_replica_count() > 1).then_some(Loss::Everything)
     };
     withdraw(image, &BTreeSet::new(), node, &loss, records);
     moves::forget_moves_to(image, node, records);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_types::{CollectBTree, ErrorCode, TopicName};
 
 use super::ControllerSettings;
-use super::elections::reconsider;
+use super::elections::update_partitions_for_configs;
 use crate::applied_files::{self, AppliedFiles};
 use crate::broker_config::{broker_config, validate_broker};
 use crate::config_def::MIN_ISR;
@@ -71,7 +71,7 @@ pub(super) fn alter(
     if request.validate_only {
         records.clear();
     }
-    reconsider(image, records);
+    update_partitions_for_configs(image, records);
     results
 }
 
@@ -122,7 +122,7 @@ fn alter_one(
         image.check_level(Capability::ReleaseBackoff)?;
     }
     check_sizes(&after)?;
-    check_kept(resource, &before, &after)?;
+    check_min_isr_is_kept(resource, &before, &after)?;
     validate(settings, image, resource, &after)?;
     if let ConfigResource::Topic(name) = resource {
         super::tiering::complete(settings, image, name, &before, &mut after)?;
@@ -178,7 +178,7 @@ pub(super) fn check_sizes(configs: &BTreeMap<String, String>) -> ItemResult<()> 
 }
 
 /// Rejects the removal of the cluster-wide `min.insync.replicas`. Once set, it can only be changed.
-fn check_kept(
+fn check_min_isr_is_kept(
     resource: &ConfigResource,
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,

@@ -164,9 +164,9 @@ impl<'a> Elections<'a> {
         let Some(ends) = self.log_ends else {
             return Ok(None);
         };
-        let rivals = self.image.rivals(state);
+        let unclean_candidates = self.image.unclean_candidates(state);
         let end_of = |node: &NodeId| Some((*node, *ends.get(&(topic.id, id, *node))?));
-        let usable: Vec<_> = rivals
+        let usable: Vec<_> = unclean_candidates
             .iter()
             .filter_map(end_of)
             .filter(|(_, end)| end.is_usable)
@@ -176,16 +176,19 @@ impl<'a> Elections<'a> {
             .copied()
             .filter(|(node, _)| state.elr.contains(node))
             .collect();
-        if !eligible.is_empty() || rivals.is_empty() {
+        if !eligible.is_empty() || unclean_candidates.is_empty() {
             return Ok(log_ends::longest(&eligible));
         }
         let refuse = |text| Err(ApiError::new(ErrorCode::EligibleLeadersNotAvailable, text));
-        match rivals.iter().find(|node| end_of(node).is_none()) {
+        match unclean_candidates
+            .iter()
+            .find(|node| end_of(node).is_none())
+        {
             // A node of an older release does not collect log ends if there is no choice between replicas, so missing
             // ones are not an error here.
             Some(_)
-                if rivals.len() == 1
-                    || rivals
+                if unclean_candidates.len() == 1
+                    || unclean_candidates
                         .iter()
                         .any(|node| state.elr.contains(node) && end_of(node).is_none()) =>
             {
@@ -197,7 +200,7 @@ impl<'a> Elections<'a> {
             None if usable.is_empty() => refuse(format!(
                 "Every running replica has a log that is corrupt and offline. Start the other replicas, or stop node(s) {}, \
                  run `chronik log salvage DATA_DIR` there, and start them again.",
-                crate::advice::ids(&rivals)
+                crate::advice::ids(&unclean_candidates)
             )),
             None => Ok(log_ends::longest(&usable)),
         }
@@ -210,7 +213,10 @@ impl<'a> Elections<'a> {
 /// A higher `min.insync.replicas` always raises the partition epoch, so that AlterPartition is rejected from a leader
 /// that still commits with the old value. Otherwise the replicas that the leader removes would enter the ELR without
 /// all committed records.
-pub(super) fn reconsider(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
+pub(super) fn update_partitions_for_configs(
+    image: &MetadataImage,
+    records: &mut Vec<MetadataRecord>,
+) {
     const NAMES: &[&str] = &["min.insync.replicas", "unclean.leader.election.enable"];
     let resources: BTreeSet<_> = records
         .iter()

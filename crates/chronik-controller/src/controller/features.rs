@@ -15,7 +15,7 @@ use crate::record::{MetadataRecord, SupportedFeature};
 use crate::request::{FeatureUpdate, UpdateFeatures, UpgradeType};
 
 /// The features that define the metadata format.
-const OF_METADATA: &[&str] = &["metadata.version", "chronik.version"];
+const METADATA_FEATURES: &[&str] = &["metadata.version", "chronik.version"];
 
 pub(super) fn update(
     settings: &ControllerSettings,
@@ -105,7 +105,7 @@ fn check(
     if level > current && !is_upgrade {
         return invalid("Can't downgrade to a newer version.");
     }
-    if level < current && OF_METADATA.contains(&name.as_str()) {
+    if level < current && METADATA_FEATURES.contains(&name.as_str()) {
         let why = match upgrade_type {
             UpgradeType::UnsafeDowngrade => {
                 "Unsafe metadata downgrade is not supported in this version."
@@ -127,7 +127,10 @@ fn check_dependency(update: &FeatureUpdate, chronik_level: i16) -> Result<(), St
     let (name, level) = (&update.feature, update.level);
     let needed = match name.as_str() {
         TransactionVersion::NAME => ChronikVersion::Transactions as i16,
-        name if GroupProtocol::ALL.iter().any(|it| it.feature() == name) => {
+        name if GroupProtocol::ALL
+            .iter()
+            .any(|protocol| protocol.feature() == name) =>
+        {
             GroupProtocol::NEEDS as i16
         }
         _ => 0,

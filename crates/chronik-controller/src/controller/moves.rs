@@ -15,7 +15,7 @@ use super::{Controller, election, elections, reassignments, voters};
 use crate::error::ItemResult;
 use crate::image::{MetadataImage, TopicImage};
 use crate::intent::{Drain, MoveCause, NodeIntent, PlannedMove};
-use crate::operation::{Advanced, Move, Plan, Unplaced};
+use crate::operation::{AdvanceMovesResult, Move, Plan, Unplaced};
 use crate::record::{MetadataRecord, PartitionRegistration};
 
 /// The cause of a move that AlterPartitionReassignments started.
@@ -45,8 +45,8 @@ pub(super) fn advance(
     image: &MetadataImage,
     concurrent_max: usize,
     records: &mut Vec<MetadataRecord>,
-) -> Advanced {
-    let mut advanced = Advanced::default();
+) -> AdvanceMovesResult {
+    let mut advanced = AdvanceMovesResult::default();
     let is_active = |node| image.is_active(node);
     let (mut copying, mut queued, mut has_rebalanced) = (0, Vec::new(), false);
     for (topic, id, planned) in image.planned_moves() {

@@ -236,7 +236,7 @@ fn alter_one(
         return refuse(ErrorCode::IneligibleReplica);
     }
     let mut isr: Vec<_> = item.isr.iter().map(|(node, _)| *node).collect();
-    drop_spared_followers(controller, image, topic, &mut isr, before);
+    drop_unneeded_unhealthy_followers(controller, image, topic, &mut isr, before);
     let is_active = |node| image.is_active(node);
     // Unlike in Kafka, a leader may propose an ISR without itself. It does so when its log is damaged.
     let lost = (!proposed.contains(&sender)).then_some((sender, Loss::Everything));
@@ -261,7 +261,7 @@ fn alter_one(
 /// only now joining. Otherwise the high watermark would wait for them until they are removed for lagging. Once all new
 /// replicas of a reassignment are in sync, the replicas that it removes do not count towards the ISR's size. If they
 /// did, new replicas with a full disk would be dropped, and the reassignment could never complete.
-fn drop_spared_followers(
+fn drop_unneeded_unhealthy_followers(
     controller: &Controller,
     image: &MetadataImage,
     topic: &TopicImage,

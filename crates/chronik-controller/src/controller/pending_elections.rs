@@ -39,7 +39,7 @@ impl MetadataImage {
                 && (state.elr.contains(node) || (admits_others && !state.adding.contains(node)))
         };
         let mut nodes: Vec<_> = state.replicas.iter().copied().filter(takes_part).collect();
-        nodes.sort_by_key(|node| rules.reluctance(*node));
+        nodes.sort_by_key(|node| rules.candidate_rank(*node));
         let candidates = nodes.into_iter().filter_map(|node| {
             Some(Candidate {
                 node,

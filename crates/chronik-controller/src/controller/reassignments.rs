@@ -106,8 +106,8 @@ pub(super) fn cancel(
         .ok_or_else(|| ApiError::bare(ErrorCode::NoReassignmentInProgress))?;
     let former = reverted.replicas.clone();
     let after = rules.settle(state, reverted);
-    let nobody_leads = |after: &PartitionRegistration| after.leader.is_none();
-    if after.as_ref().is_none_or(nobody_leads) {
+    let is_leaderless = |after: &PartitionRegistration| after.leader.is_none();
+    if after.as_ref().is_none_or(is_leaderless) {
         return Err(ApiError::new(
             ErrorCode::InvalidReplicaAssignment,
             format!(

@@ -71,7 +71,7 @@ struct World {
     random: Seeded,
     image: MetadataImage,
     log: Vec<MetadataEntry>,
-    lives: u64,
+    incarnations: u64,
     entry_bytes_max: usize,
     /// The rack that brokers register with.
     rack: Option<String>,
@@ -85,7 +85,7 @@ impl World {
             random: Seeded(1),
             image: MetadataImage::default(),
             log: Vec::new(),
-            lives: 0,
+            incarnations: 0,
             entry_bytes_max: MetadataEntry::MAX_LEN,
             rack: None,
             features: Vec::new(),
@@ -125,7 +125,7 @@ impl World {
     }
 
     fn submit(&mut self, request: ControllerRequest) -> ControllerResponse {
-        let response = self.submit_alone(request);
+        let response = self.submit_without_elections(request);
         // Completes the pending elections as the server does, with the same log end on every replica.
         let end = crate::LogEnd {
             is_usable: true,
@@ -148,20 +148,20 @@ impl World {
             .has_level(chronik_types::ChronikVersion::DiskFaults)
         {
             for chosen in chosen {
-                self.submit_alone(ControllerRequest::CompleteElections(vec![chosen]));
+                self.submit_without_elections(ControllerRequest::CompleteElections(vec![chosen]));
             }
         }
         response
     }
 
     /// Submits a request, and leaves the elections that need log ends pending.
-    fn submit_alone(&mut self, request: ControllerRequest) -> ControllerResponse {
+    fn submit_without_elections(&mut self, request: ControllerRequest) -> ControllerResponse {
         let mut batch = DecisionBatch::new(&self.controller, &self.image);
         batch.bytes_max = self.entry_bytes_max;
         let Ok(response) = batch.decide(&request, &mut self.random) else {
             assert!(!batch.is_empty(), "an empty batch has room for a part");
             self.write(batch.into_entry());
-            return self.submit_alone(request);
+            return self.submit_without_elections(request);
         };
         if batch.is_empty() {
             return response;
@@ -198,9 +198,9 @@ impl World {
         dir: u8,
         change: impl FnOnce(&mut RegisterBroker),
     ) -> ControllerResponse {
-        self.lives += 1;
+        self.incarnations += 1;
         let mut incarnation_id = [0; 16];
-        incarnation_id[..8].copy_from_slice(&self.lives.to_le_bytes());
+        incarnation_id[..8].copy_from_slice(&self.incarnations.to_le_bytes());
         let mut request = RegisterBroker {
             node: node(id),
             cluster_id: ClusterId::new(uuid(9)),
@@ -249,7 +249,7 @@ impl World {
             validate_only: false,
         }));
         let ControllerResponse::CreateTopics(results) = response else {
-            panic!("another answer")
+            panic!("a response of another kind")
         };
         lines(results.into_iter().map(|(name, result)| {
             (
@@ -263,7 +263,7 @@ impl World {
     fn delete(&mut self, topics: Vec<TopicRef>) -> String {
         let request = ControllerRequest::DeleteTopics(DeleteTopics { topics });
         let ControllerResponse::DeleteTopics(results) = self.submit(request) else {
-            panic!("another answer")
+            panic!("a response of another kind")
         };
         lines(results.into_iter().map(|(topic, result)| {
             let kind = match topic {
@@ -409,7 +409,7 @@ fn configs_are_set_deleted_appended_and_subtracted() {
             },
         ));
         let ControllerResponse::IncrementalAlterConfigs(mut results) = response else {
-            panic!("another answer")
+            panic!("a response of another kind")
         };
         match results.remove(0).1 {
             Ok(()) => format!("{name} = {:?}", world.image.config(&resource, name)),
@@ -470,12 +470,12 @@ fn alter_all(
     };
     match world.submit(ControllerRequest::IncrementalAlterConfigs(request)) {
         ControllerResponse::IncrementalAlterConfigs(mut results) => results.remove(0).1,
-        _ => panic!("another answer"),
+        _ => panic!("a response of another kind"),
     }
 }
 
 #[test]
-fn the_cluster_keeps_its_min_isr_and_has_room_for_it() {
+fn the_cluster_min_isr_cannot_be_removed_and_is_exempt_from_the_config_limit() {
     let mut world = World::with_brokers(&[1]);
     let cluster = ConfigResource::ClusterDefault;
     let many: Vec<_> = (0..1_000)
@@ -490,7 +490,7 @@ fn the_cluster_keeps_its_min_isr_and_has_room_for_it() {
     );
     let name = "min.insync.replicas";
     alter_all(&mut world, &cluster, &one(name, None)).expect("there is none");
-    alter_all(&mut world, &cluster, &one(name, Some("1"))).expect("has its place");
+    alter_all(&mut world, &cluster, &one(name, Some("1"))).expect("is exempt from the limit");
     let refused = alter_all(&mut world, &cluster, &one(name, None)).expect_err("is kept");
     check(
         &refused.to_string(),
@@ -528,7 +528,7 @@ fn configurations_are_bounded_in_bytes_and_names_too() {
         validate_only: false,
     }));
     let ControllerResponse::CreateTopics(mut results) = response else {
-        panic!("another answer")
+        panic!("a response of another kind")
     };
     let refused = results.remove(0).1.expect_err("is too long");
     assert_eq!(refused.code, ErrorCode::PolicyViolation);
@@ -554,7 +554,7 @@ fn an_entry_decided_on_another_state_changes_nothing() {
 }
 
 #[test]
-fn a_barrier_voids_what_was_decided_before_it() {
+fn a_barrier_invalidates_entries_decided_before_it() {
     let mut world = World::with_brokers(&[1]);
     let earlier = world.image.last_decision().expect("decided");
     world.write(MetadataEntry::barrier());
@@ -578,7 +578,7 @@ fn requests_of_one_batch_see_each_other() {
     let mut random = Seeded(3);
     let answers = [1, 2].map(|_| batch.decide(&create, &mut random).expect("fits"));
     let ControllerResponse::CreateTopics(second) = &answers[1] else {
-        panic!("another answer")
+        panic!("a response of another kind")
     };
     let error = second[0].1.as_ref().expect_err("exists by then");
     assert_eq!(error.code, ErrorCode::TopicAlreadyExists);

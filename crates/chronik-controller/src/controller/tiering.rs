@@ -92,7 +92,7 @@ fn check_enabled(
             "The cluster writes {topic}, so it cannot be tiered."
         ));
     }
-    if list(value("cleanup.policy").unwrap_or_default()).any(|it| it == "compact") {
+    if list(value("cleanup.policy").unwrap_or_default()).any(|policy| policy == "compact") {
         return invalid(COMPACTED);
     }
     let backup = crate::backup::ENABLED;
@@ -103,7 +103,11 @@ fn check_enabled(
     }
     for total in ["retention.bytes", "retention.ms"] {
         let local = format!("local.{total}");
-        let number = |name: &str| value(name).and_then(|it| it.parse().ok()).unwrap_or(-2_i64);
+        let number = |name: &str| {
+            value(name)
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(-2_i64)
+        };
         let (kept, all) = (number(&local), number(total));
         let why = match kept {
             -2 => continue,

@@ -80,10 +80,11 @@ pub(super) fn check_quorum_without(
             true => format!("Node {node} is the last voter of the metadata quorum"),
             false => "Every running voter of the metadata quorum is giving up its vote".to_owned(),
         };
-        let heir = image.brokers_for_replicas().find(|b| b.node != node);
-        let heir = heir.map_or_else(|| "NODE".to_owned(), |heir| heir.node.to_string());
+        let successor = image.brokers_for_replicas().find(|b| b.node != node);
+        let successor =
+            successor.map_or_else(|| "NODE".to_owned(), |successor| successor.node.to_string());
         return refuse(format!(
-            "{cause}; make another node a voter first with `chronik cluster add-voter {heir}`."
+            "{cause}; make another node a voter first with `chronik cluster add-voter {successor}`."
         ));
     }
     // Removing a voter that is down can only increase the share of running voters.

@@ -4,7 +4,9 @@
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{CollectBTree, NodeId, PartitionId, TopicId};
 
-use super::{Advanced, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage};
+use super::{
+    AdvanceMovesResult, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage,
+};
 use crate::error::ApiError;
 
 fn write_nodes(w: &mut Writer, nodes: &[NodeId]) {
@@ -227,7 +229,7 @@ impl Plan {
     }
 }
 
-impl Advanced {
+impl AdvanceMovesResult {
     pub(crate) fn write(&self, w: &mut Writer) {
         w.u32(self.finished);
         write_nodes(w, &self.removed);

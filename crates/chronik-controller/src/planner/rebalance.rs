@@ -80,7 +80,7 @@ impl Planner<'_> {
         partition.state.leader.is_some()
             && !partition.replicas.contains(&to)
             && self.in_rack_of(index, to, Some(from)) <= self.in_rack_of(index, from, Some(from))
-            && self.lack_of_room(index, to).is_none()
+            && self.capacity_problem(index, to).is_none()
     }
 
     /// Moves replicas of one topic until its per-node counts differ by at most one. With `level_totals`, it also moves
@@ -256,11 +256,13 @@ impl Planner<'_> {
             let mut held = self.nodes[high].held.get(&topic).into_iter().flatten();
             let stuck = held.find_map(|(_, index)| {
                 let is_elsewhere = !self.partitions[*index].replicas.contains(low);
-                let lack = self.lack_of_room(*index, *low).filter(|_| is_elsewhere)?;
+                let lack = self
+                    .capacity_problem(*index, *low)
+                    .filter(|_| is_elsewhere)?;
                 Some((*index, format!("node {low} has {lack}")))
             });
             if let Some((index, reason)) = stuck {
-                self.give_up(index, reason);
+                self.mark_unplaced(index, reason);
             }
         }
     }

@@ -29,7 +29,7 @@ impl Planner<'_> {
                 continue;
             }
             if let Err(reason) = self.place_anew(index) {
-                self.give_up(index, reason);
+                self.mark_unplaced(index, reason);
                 continue;
             }
             let replicas = self.partitions[index].replicas.clone();

@@ -253,7 +253,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_entry_is_refused(record in record(), cut: prop::sample::Index) {
+    fn a_truncated_entry_is_refused(record in record(), cut: prop::sample::Index) {
         let entry = MetadataEntry::decided(LogIndex::new(1), vec![record]);
         let bytes = entry.encode().expect("small");
         prop_assert!(MetadataEntry::decode(&bytes[..cut.index(bytes.len())]).is_err());
@@ -377,7 +377,7 @@ fn read_earlier(version: u8, snapshot: u8) {
 }
 
 #[test]
-fn an_image_of_version_1_says_nothing_about_disks() {
+fn an_image_of_version_1_has_no_disk_full_flag() {
     let registered = MetadataRecord::BrokerRegistered(BrokerRegistered {
         node: NodeId::new(1),
         directory_id: DirectoryId::new(Uuid::ZERO),
@@ -400,7 +400,7 @@ fn an_image_of_version_1_says_nothing_about_disks() {
 }
 
 #[test]
-fn a_list_that_lies_about_its_length_allocates_nothing() {
+fn a_list_with_an_oversized_length_allocates_nothing() {
     // A record list of 2^32-1 elements in an entry of 15 bytes.
     let mut bytes = vec![0, 1];
     bytes.extend([0; 8]);

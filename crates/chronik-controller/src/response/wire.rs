@@ -23,7 +23,7 @@ use super::{
 };
 use crate::acl::Acl;
 use crate::error::{ApiError, ItemResult};
-use crate::operation::{Advanced, Plan};
+use crate::operation::{AdvanceMovesResult, Plan};
 use crate::record::{ConfigResource, PartitionRegistration, read_topic_name};
 use crate::request::{RequestKind, TopicRef};
 
@@ -76,7 +76,9 @@ impl ControllerResponse {
                 write_result(w, result, |w, broker_epoch| w.u64(broker_epoch.get()));
             }
             Self::CreateAcls(result) => write_result(w, result, |w, results| {
-                w.list(results.iter(), |w, one| write_result(w, one, write_nothing));
+                w.list(results.iter(), |w, acl_result| {
+                    write_result(w, acl_result, write_nothing)
+                });
             }),
             Self::DeleteAcls(result) => write_result(w, result, |w, matches| {
                 w.list(matches.iter(), |w, acls| {
@@ -107,7 +109,7 @@ impl ControllerResponse {
             Self::AllocateProducerIds(result) => write_result(w, result, |w, block| block.write(w)),
             Self::AlterPartition(result) => write_result(w, result, write_partitions),
             Self::ElectLeaders(result) | Self::AlterPartitionReassignments(result) => {
-                write_result(w, result, write_each);
+                write_result(w, result, write_partition_results);
             }
             Self::AlterScramCredentials(users) => w.list(users.iter(), |w, (user, result)| {
                 w.str(user);
@@ -170,9 +172,11 @@ impl ControllerResponse {
                 Self::AllocateProducerIds(read_result(r, ProducerIdBlock::read)?)
             }
             RequestKind::AlterPartition => Self::AlterPartition(read_result(r, read_partitions)?),
-            RequestKind::ElectLeaders => Self::ElectLeaders(read_result(r, read_each)?),
+            RequestKind::ElectLeaders => {
+                Self::ElectLeaders(read_result(r, read_partition_results)?)
+            }
             RequestKind::AlterPartitionReassignments => {
-                Self::AlterPartitionReassignments(read_result(r, read_each)?)
+                Self::AlterPartitionReassignments(read_result(r, read_partition_results)?)
             }
             RequestKind::AlterScramCredentials => Self::AlterScramCredentials(
                 r.list(|r| Ok((r.str()?, read_result(r, read_nothing)?)))?,
@@ -193,7 +197,7 @@ impl ControllerResponse {
             },
             RequestKind::UpdateFeatures => Self::UpdateFeatures(read_result(r, read_nothing)?),
             RequestKind::Operate => Self::Operate(Plan::read(r)?),
-            RequestKind::AdvanceMoves => Self::AdvanceMoves(Advanced::read(r)?),
+            RequestKind::AdvanceMoves => Self::AdvanceMoves(AdvanceMovesResult::read(r)?),
         })
     }
 }
@@ -224,14 +228,14 @@ fn read_nothing(_: &mut Reader<'_>) -> Result<(), DecodeError> {
 }
 
 /// The version in which partition states are encoded in responses.
-const OF_PARTITIONS: u8 = 1;
+const PARTITION_VERSION: u8 = 1;
 
 fn write_partitions(w: &mut Writer, topics: &AlterPartitionResults) {
     w.list(topics.iter(), |w, (topic, partitions)| {
         w.uuid(topic.get());
         w.list(partitions.iter(), |w, (partition, result)| {
             w.i32(partition.get());
-            write_result(w, result, |w, state| state.write(w, OF_PARTITIONS));
+            write_result(w, result, |w, state| state.write(w, PARTITION_VERSION));
         });
     });
 }
@@ -239,14 +243,14 @@ fn write_partitions(w: &mut Writer, topics: &AlterPartitionResults) {
 fn read_partitions(r: &mut Reader<'_>) -> Result<AlterPartitionResults, DecodeError> {
     let partition = |r: &mut Reader<'_>| {
         let id = PartitionId::new(r.i32()?);
-        let state = |r: &mut Reader<'_>| PartitionRegistration::read(r, OF_PARTITIONS);
+        let state = |r: &mut Reader<'_>| PartitionRegistration::read(r, PARTITION_VERSION);
         Ok((id, read_result(r, state)?))
     };
     let topics = r.list(|r| Ok((TopicId::new(r.uuid()?), r.list(partition)?)))?;
     Ok(topics.into_iter().collect_btree())
 }
 
-fn write_each(w: &mut Writer, topics: &PartitionResults) {
+fn write_partition_results(w: &mut Writer, topics: &PartitionResults) {
     w.list(topics.iter(), |w, (name, partitions)| {
         w.str(name);
         w.list(partitions.iter(), |w, (partition, result)| {
@@ -256,7 +260,7 @@ fn write_each(w: &mut Writer, topics: &PartitionResults) {
     });
 }
 
-fn read_each(r: &mut Reader<'_>) -> Result<PartitionResults, DecodeError> {
+fn read_partition_results(r: &mut Reader<'_>) -> Result<PartitionResults, DecodeError> {
     let partition = |r: &mut Reader<'_>| {
         let id = PartitionId::new(r.i32()?);
         Ok((id, read_result(r, read_nothing)?))

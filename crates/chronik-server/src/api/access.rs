@@ -219,8 +219,9 @@ impl Context {
         name: &str,
     ) -> Option<&'i TopicImage> {
         let resources = [Resource::topic(name), Resource::CLUSTER];
-        let may_delete = resources.into_iter().any(|it| {
-            self.may(AclOperation::Delete, it) || self.may(AclOperation::AlterConfigs, it)
+        let may_delete = resources.into_iter().any(|resource| {
+            self.may(AclOperation::Delete, resource)
+                || self.may(AclOperation::AlterConfigs, resource)
         });
         image.topic(name).filter(|_| may_delete)
     }

@@ -14,7 +14,7 @@ use chronik_protocol::generated::alter_configs_response::{
     AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use super::config_changes::{Change, ResourceKey, carry_out, refused_twice, twice};
+use super::config_changes::{Change, ResourceKey, apply_changes, duplicate_error, duplicates};
 use super::config_resource::{Resource, authorize, invalid, resource};
 use super::{Access, Context, Handled, Handler, message};
 
@@ -29,23 +29,23 @@ impl Handler for AlterConfigs {
         context: Context,
         request: AlterConfigsRequest,
     ) -> Handled<AlterConfigsResponse> {
-        let place = |one: &AlterConfigsResource| -> ResourceKey {
-            (one.resource_type, one.resource_name.clone())
+        let key_of = |resource: &AlterConfigsResource| -> ResourceKey {
+            (resource.resource_type, resource.resource_name.clone())
         };
-        let twice = twice(request.resources.iter().map(place));
-        let read = request.resources.iter().map(|one| {
-            if twice.contains(&place(one)) {
-                Err(refused_twice())
+        let duplicates = duplicates(request.resources.iter().map(key_of));
+        let changes = request.resources.iter().map(|resource| {
+            if duplicates.contains(&key_of(resource)) {
+                Err(duplicate_error())
             } else {
-                change(&context, one)
+                change(&context, resource)
             }
         });
-        let read = read.collect();
-        let outcomes = carry_out(&context, read, request.validate_only).await;
+        let changes = changes.collect();
+        let outcomes = apply_changes(&context, changes, request.validate_only).await;
         let responses = request.resources.into_iter().zip(outcomes);
         AlterConfigsResponse {
             responses: responses
-                .map(|(one, outcome)| respond(one, outcome))
+                .map(|(resource, outcome)| respond(resource, outcome))
                 .collect(),
             ..AlterConfigsResponse::default()
         }

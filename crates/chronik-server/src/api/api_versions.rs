@@ -82,8 +82,8 @@ impl Handler for ApiVersions {
 
 fn check(context: &Context, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     let node = &context.node;
-    let is_valid = is_software(&request.client_software_name)
-        && is_software(&request.client_software_version)
+    let is_valid = is_valid_software_string(&request.client_software_name)
+        && is_valid_software_string(&request.client_software_version)
         && request.cluster_id.is_some() == (request.node_id != -1);
     if !is_valid {
         return Err(ErrorCode::InvalidRequest);
@@ -118,7 +118,7 @@ fn api_keys() -> Vec<ApiVersion> {
 }
 
 /// Kafka's rule for a software name or version: letters and digits, with `.` or `-` allowed except at either end.
-fn is_software(text: &str) -> bool {
+fn is_valid_software_string(text: &str) -> bool {
     let inner = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'-');
     let edge = |c: Option<u8>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     edge(text.bytes().next()) && edge(text.bytes().last()) && text.bytes().all(inner)

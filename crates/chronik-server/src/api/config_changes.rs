@@ -32,19 +32,19 @@ pub(super) enum Change {
 pub(super) type ResourceKey = (i8, Str);
 
 /// Returns the resources that a request names more than once.
-pub(super) fn twice(places: impl Iterator<Item = ResourceKey>) -> BTreeSet<ResourceKey> {
+pub(super) fn duplicates(places: impl Iterator<Item = ResourceKey>) -> BTreeSet<ResourceKey> {
     let mut seen = BTreeSet::new();
     places
         .filter(|place| !seen.insert(place.clone()))
         .collect_btree()
 }
 
-pub(super) fn refused_twice() -> ApiError {
+pub(super) fn duplicate_error() -> ApiError {
     invalid("Each resource must appear at most once.")
 }
 
 /// Applies the valid changes, and returns the outcome of each change in order.
-pub(super) async fn carry_out(
+pub(super) async fn apply_changes(
     context: &Context,
     mut changes: Vec<Result<Change, ApiError>>,
     validate_only: bool,
@@ -294,7 +294,10 @@ async fn decide(
     if resources.is_empty() {
         return BTreeMap::new();
     }
-    let asked: Vec<ConfigResource> = resources.iter().map(|one| one.resource.clone()).collect();
+    let asked: Vec<ConfigResource> = resources
+        .iter()
+        .map(|alteration| alteration.resource.clone())
+        .collect();
     let request = IncrementalAlterConfigs {
         resources,
         validate_only,

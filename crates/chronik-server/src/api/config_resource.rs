@@ -52,12 +52,12 @@ pub(super) fn resource(kind: i8, name: &str, own: NodeId) -> Result<Resource, Ap
         (BROKER, "") => Ok(Resource::Stored(ConfigResource::ClusterDefault)),
         (BROKER, name) => {
             let refused = format!("Unexpected broker id, expected {own}, but received {name}");
-            own_id("Node", name, own, refused)?;
+            check_own_id("Node", name, own, refused)?;
             Ok(Resource::Stored(ConfigResource::Broker(own)))
         }
         (BROKER_LOGGER, name) => {
             let refused = format!("Unexpected node id. Expected {own}, but received {name}");
-            own_id("Node", name, own, refused).map(|()| Resource::Loggers)
+            check_own_id("Node", name, own, refused).map(|()| Resource::Loggers)
         }
         (CLIENT_METRICS, "") => Err(invalid("Subscription name can't be empty")),
         (CLIENT_METRICS, name) => Ok(Resource::Stored(ConfigResource::ClientMetrics(
@@ -79,12 +79,12 @@ pub(super) fn described(kind: i8, name: &str, own: NodeId) -> Result<Resource, A
             "Topic name is invalid: the empty string is not allowed",
         )),
         (BROKER, name) if !name.is_empty() => {
-            own_id("Broker", name, own, refused(" or empty string, but"))?;
+            check_own_id("Broker", name, own, refused(" or empty string, but"))?;
             Ok(Resource::Stored(ConfigResource::Broker(own)))
         }
         (BROKER_LOGGER, "") => Err(invalid("Broker id must not be empty")),
         (BROKER_LOGGER, name) => {
-            own_id("Broker", name, own, refused(" but")).map(|()| Resource::Loggers)
+            check_own_id("Broker", name, own, refused(" but")).map(|()| Resource::Loggers)
         }
         (GROUP, "") => Err(invalid("Group name must not be empty")),
         (CLIENT_METRICS, "") => Err(invalid(
@@ -95,7 +95,7 @@ pub(super) fn described(kind: i8, name: &str, own: NodeId) -> Result<Resource, A
 }
 
 /// Checks that `name` is this node's id, because a request about one broker must be sent to that broker.
-fn own_id(what: &str, name: &str, own: NodeId, refused: String) -> Result<(), ApiError> {
+fn check_own_id(what: &str, name: &str, own: NodeId, refused: String) -> Result<(), ApiError> {
     match name.parse::<i32>() {
         Err(_) => Err(invalid(format!(
             "{what} id must be an integer, but it is: {name}"

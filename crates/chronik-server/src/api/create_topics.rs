@@ -44,7 +44,7 @@ impl Handler for CreateTopics {
                 topic
                     .configs
                     .iter()
-                    .find(|it| it.name == name)?
+                    .find(|config| config.name == name)?
                     .value
                     .as_deref()
             };

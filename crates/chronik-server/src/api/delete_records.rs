@@ -80,7 +80,7 @@ impl Handler for DeleteRecords {
                 checked.and_then(|(partition, start)| begin(&context, partition, start)),
             )
         });
-        let begun: Vec<Begun> = begun.collect();
+        let begun: Vec<StartedDeletion> = begun.collect();
         let is_durable = synced(&context, &begun, deadline.max(now + OWN_SYNC_MIN)).await;
         // On a full disk this starts retention, which deletes the segments.
         context.node.disk_space.refresh();
@@ -138,7 +138,7 @@ struct Deletion {
 }
 
 /// A partition with its started deletion, or with the error that prevented it.
-type Begun = (NamedPartition, Result<Deletion, ErrorCode>);
+type StartedDeletion = (NamedPartition, Result<Deletion, ErrorCode>);
 
 /// Returns the partition and its new log start offset, if the deletion is allowed.
 fn check(
@@ -193,7 +193,7 @@ fn begin(
 
 /// Syncs the deletions that this or an earlier request started, and returns whether they became durable on this node
 /// before the deadline. Once they are durable, one line is logged for all partitions.
-async fn synced(context: &Context, begun: &[Begun], deadline: Instant) -> bool {
+async fn synced(context: &Context, begun: &[StartedDeletion], deadline: Instant) -> bool {
     if begun.iter().all(|(_, deletion)| deletion.is_err()) {
         return true;
     }
@@ -219,7 +219,7 @@ async fn synced(context: &Context, begun: &[Begun], deadline: Instant) -> bool {
 
 /// Returns the names of the topics that had records to delete, formatted for a log line, and the number of affected
 /// partitions.
-fn moved(begun: &[Begun]) -> (String, usize) {
+fn moved(begun: &[StartedDeletion]) -> (String, usize) {
     let mut topics = Vec::new();
     for ((topic, _), deletion) in begun {
         if deletion.as_ref().is_ok_and(|deletion| deletion.has_moved) {

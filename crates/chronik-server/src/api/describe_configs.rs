@@ -232,7 +232,7 @@ mod tests {
     use chronik_settings::{NodeConfig, Source};
 
     #[test]
-    fn the_clusters_secret_is_told_to_be_there_and_not_what_it_is() {
+    fn the_cluster_secret_is_listed_without_its_value() {
         const NAME: &str = "chronik.cluster.secret";
         let image = MetadataImage::default();
         let secret = "nobody else knows it".to_owned();
@@ -250,12 +250,12 @@ mod tests {
             synonyms: true,
             documentation: true,
         };
-        let told = entries.broker(&Wanted::new(Some(&[NAME.into()])));
-        let [told] = told.as_slice() else {
-            panic!("{told:?}");
+        let listed = entries.broker(&Wanted::new(Some(&[NAME.into()])));
+        let [listed] = listed.as_slice() else {
+            panic!("{listed:?}");
         };
-        assert!(told.is_sensitive && told.value.is_none(), "{told:?}");
-        assert_eq!(told.config_source, 4);
-        assert!(!format!("{told:?}").contains("nobody"), "{told:?}");
+        assert!(listed.is_sensitive && listed.value.is_none(), "{listed:?}");
+        assert_eq!(listed.config_source, 4);
+        assert!(!format!("{listed:?}").contains("nobody"), "{listed:?}");
     }
 }

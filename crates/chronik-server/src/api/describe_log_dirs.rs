@@ -96,28 +96,29 @@ fn bytes(bytes: u64) -> i64 {
 }
 
 fn upkeep(status: CleanupStatus) -> PartitionUpkeep {
-    let mut told = PartitionUpkeep::default();
+    let mut reported = PartitionUpkeep::default();
     if let Some(compaction) = status.compaction {
-        told.compacted_up_to = compaction.cleaned_offset.get();
-        told.clean_bytes = bytes(compaction.clean_bytes);
-        told.dirty_bytes = bytes(compaction.dirty_bytes);
+        reported.compacted_up_to = compaction.cleaned_offset.get();
+        reported.clean_bytes = bytes(compaction.clean_bytes);
+        reported.dirty_bytes = bytes(compaction.dirty_bytes);
         if let Some(run) = compaction.last_run {
-            told.last_compaction_ms = run.ended.as_millis();
+            reported.last_compaction_ms = run.ended.as_millis();
         }
-        told.uncleanable = compaction.uncleanable.map(Into::into);
+        reported.uncleanable = compaction.uncleanable.map(Into::into);
         if let Some(running) = compaction.running {
-            told.compaction_read_bytes = bytes(running.read_bytes);
-            told.compaction_total_bytes = bytes(running.total_bytes);
+            reported.compaction_read_bytes = bytes(running.read_bytes);
+            reported.compaction_total_bytes = bytes(running.total_bytes);
         }
     }
     if let Some(next) = status.next_deletion {
-        told.next_deletion_up_to = next.upto.get();
-        told.next_deletion_bytes = bytes(next.bytes);
-        told.next_deletion_ms = next.due.map_or(-1, |due| due.as_millis());
-        told.next_deletion_after_bytes = next.after_bytes.map_or(-1, bytes);
+        reported.next_deletion_up_to = next.upto.get();
+        reported.next_deletion_bytes = bytes(next.bytes);
+        reported.next_deletion_ms = next.due.map_or(-1, |due| due.as_millis());
+        reported.next_deletion_after_bytes = next.after_bytes.map_or(-1, bytes);
     }
     if let Some((remote_bytes, local_start)) = status.remote {
-        (told.remote_bytes, told.local_start_offset) = (bytes(remote_bytes), local_start.get());
+        (reported.remote_bytes, reported.local_start_offset) =
+            (bytes(remote_bytes), local_start.get());
     }
-    told
+    reported
 }

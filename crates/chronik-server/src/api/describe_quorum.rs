@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_log_itself_can_be_asked_for_and_nothing_beside_it() {
+    fn a_request_must_name_only_the_metadata_partition() {
         assert!(asks_for_the_log(&request(&[(TOPIC, &[0])])));
         for other in [
             request(&[]),
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_told_with_times_of_this_nodes_clock_and_addresses_once() {
+    fn replicas_are_reported_with_local_timestamps_and_each_address_once() {
         let replica = |id, directory, is_voter, log_end| QuorumReplica {
             member: Member {
                 node_id: NodeId::new(id),
@@ -341,7 +341,7 @@ mod tests {
             (partition.leader_epoch, partition.high_watermark),
             (i32::MAX, 9)
         );
-        let told = |states: &[ReplicaState]| -> Vec<_> {
+        let reported = |states: &[ReplicaState]| -> Vec<_> {
             let state = |s: &ReplicaState| {
                 let times = (s.last_fetch_timestamp, s.last_caught_up_timestamp);
                 (s.replica_id, s.log_end_offset, times)
@@ -349,8 +349,8 @@ mod tests {
             states.iter().map(state).collect()
         };
         let voters = [(1, 10, (960, -1)), (2, -1, (-1, -1))];
-        assert_eq!(told(&partition.current_voters), voters);
-        assert_eq!(told(&partition.observers), [(2, 4, (960, -1))]);
+        assert_eq!(reported(&partition.current_voters), voters);
+        assert_eq!(reported(&partition.observers), [(2, 4, (960, -1))]);
         let nodes: Vec<_> = response.nodes.iter().map(|node| node.node_id).collect();
         assert_eq!(nodes, [1, 2]);
         assert_eq!(response.nodes[0].listeners[0].host.as_str(), "::1");

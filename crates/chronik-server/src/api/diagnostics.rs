@@ -167,9 +167,9 @@ fn may_see(context: &Context, subject: &Subject) -> bool {
 fn findings(context: &Context, group: Option<&str>) -> Findings {
     let mut report = context.node.diagnostics.findings(group);
     let all = report.findings.len();
-    report.findings.retain(|it| {
-        may_see(context, &it.subject)
-            && it
+    report.findings.retain(|finding| {
+        may_see(context, &finding.subject)
+            && finding
                 .topics
                 .iter()
                 .all(|name| context.may_describe_topic(name))

@@ -78,7 +78,7 @@ impl Handler for Fetch {
         };
         let mut throttle_time_ms = 0;
         if context.is_cut_off() {
-            visitor.turn_away();
+            visitor.reject_replicated_partitions();
             throttle_time_ms = context.steering_throttle_ms();
         }
         let mut completed = response::build(&mut visitor, begun.session.unwrap_or(0), outcome);

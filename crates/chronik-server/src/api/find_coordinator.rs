@@ -56,7 +56,10 @@ impl Handler for FindCoordinator {
             if allowed.is_ok() {
                 prepare(&context, key_type).await;
             }
-            return one(allowed.and_then(|()| find(&context, key_type, &request.key))).into();
+            return single_key_response(
+                allowed.and_then(|()| find(&context, key_type, &request.key)),
+            )
+            .into();
         }
         let keys = request.coordinator_keys;
         let allowed = keys.iter().map(|key| authorize(&context, key_type, key));
@@ -66,7 +69,7 @@ impl Handler for FindCoordinator {
         }
         let coordinators = keys.into_iter().zip(allowed).map(|(key, allowed)| {
             let found = allowed.and_then(|()| find(&context, key_type, &key));
-            of_many(key, found)
+            batched_entry(key, found)
         });
         FindCoordinatorResponse {
             coordinators: coordinators.collect(),
@@ -121,7 +124,7 @@ fn find(context: &Context, key_type: i8, key: &str) -> Result<BrokerView, Missin
     let (topic, partition) = match key_type {
         GROUP => (
             image.topic(CONSUMER_OFFSETS),
-            node.groups.place(&image, key),
+            node.groups.partition_for(&image, key),
         ),
         TRANSACTION => {
             if let Err(error) = image.check_level(Capability::Transactions) {
@@ -130,7 +133,7 @@ fn find(context: &Context, key_type: i8, key: &str) -> Result<BrokerView, Missin
                     text: error.message.unwrap_or_default(),
                 });
             }
-            let partition = node.transactions.place(&image, key);
+            let partition = node.transactions.partition_for(&image, key);
             (image.topic(TRANSACTION_STATE), partition)
         }
         SHARE => {
@@ -161,7 +164,7 @@ fn find(context: &Context, key_type: i8, key: &str) -> Result<BrokerView, Missin
         .ok_or_else(unavailable)
 }
 
-fn one(found: Result<BrokerView, Missing>) -> FindCoordinatorResponse {
+fn single_key_response(found: Result<BrokerView, Missing>) -> FindCoordinatorResponse {
     match found {
         Ok(broker) => FindCoordinatorResponse {
             error_message: Some("NONE".into()),
@@ -180,7 +183,7 @@ fn one(found: Result<BrokerView, Missing>) -> FindCoordinatorResponse {
     }
 }
 
-fn of_many(key: Str, found: Result<BrokerView, Missing>) -> Coordinator {
+fn batched_entry(key: Str, found: Result<BrokerView, Missing>) -> Coordinator {
     match found {
         Ok(broker) => Coordinator {
             key,

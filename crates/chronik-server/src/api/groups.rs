@@ -42,12 +42,12 @@ async fn ask(context: &Context, group: &str, request: Request) -> Result<Reply, 
             | ApiKey::ShareGroupHeartbeat
             | ApiKey::StreamsGroupHeartbeat
     );
-    if is_heartbeat && context.turns_away_heartbeat() {
+    if is_heartbeat && context.should_reject_heartbeat() {
         return Err(ErrorCode::NotCoordinator);
     }
     let image = context.node.image();
     context
-        .coordinated(context.node.groups.ask(&image, group, request, None))
+        .await_coordinator(context.node.groups.submit(&image, group, request, None))
         .await
 }
 
@@ -59,7 +59,7 @@ async fn ask_and_park(context: Context, group: &str, request: Request) -> Result
     let groups = Arc::clone(&context.node.groups);
     let memory = context.memory.take();
     drop(context);
-    groups.ask(&image, group, request, memory).await
+    groups.submit(&image, group, request, memory).await
 }
 
 /// The error message for a group that uses topics which the client may not describe.
@@ -108,26 +108,30 @@ pub(super) async fn check_protocol(
 
 /// The groups of one request, by shard.
 #[derive(Default)]
-struct Placed {
+struct GroupsByShard {
     by_shard: BTreeMap<PartitionId, Vec<Str>>,
     /// The groups that are denied or not coordinated here, with their error codes.
-    lost: Vec<(Str, ErrorCode)>,
+    rejected: Vec<(Str, ErrorCode)>,
 }
 
-fn placed(context: &Context, groups: &[Str]) -> Placed {
+fn group_by_shard(context: &Context, groups: &[Str]) -> GroupsByShard {
     let image = context.node.image();
-    let mut placed = Placed::default();
+    let mut group_by_shard = GroupsByShard::default();
     // A group that is named twice gets one result.
     let groups: BTreeSet<&str> = groups.iter().map(Str::as_str).collect_btree();
     for group in groups {
         let group = Str::from(group);
         let allowed = context.authorize_group(&group);
-        match allowed.and_then(|()| context.node.groups.place(&image, &group)) {
-            Ok(shard) => placed.by_shard.entry(shard).or_default().push(group),
-            Err(code) => placed.lost.push((group, code)),
+        match allowed.and_then(|()| context.node.groups.partition_for(&image, &group)) {
+            Ok(shard) => group_by_shard
+                .by_shard
+                .entry(shard)
+                .or_default()
+                .push(group),
+            Err(code) => group_by_shard.rejected.push((group, code)),
         }
     }
-    placed
+    group_by_shard
 }
 
 /// Unwraps a shard's response, which always has the type of its request.

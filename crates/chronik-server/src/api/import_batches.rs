@@ -46,7 +46,8 @@ impl Handler for ImportBatches {
         node.replicas.logs().wait_for_journal_space().await;
         let now = node.env.clock.now();
         let deadline = now + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        let (mut allowance, patience) = (Allowance::new(now), now + deadline.since(now) / 2);
+        let (mut allowance, eviction_deadline) =
+            (Allowance::new(now), now + deadline.since(now) / 2);
         // A partition that waits for eviction does not delay the other partitions of the request.
         let (asked, clock) = (&request.partitions, &node.env.clock);
         let mut begun: Vec<_> = asked.iter().map(|_| None).collect();
@@ -59,7 +60,7 @@ impl Handler for ImportBatches {
                 consume_budget().await;
                 *begun = begin(&node, asked, &mut allowance).await.transpose();
             }
-            if begun.iter().all(Option::is_some) || clock.now() >= patience {
+            if begun.iter().all(Option::is_some) || clock.now() >= eviction_deadline {
                 break;
             }
             tokio::time::sleep(EVICTION_POLL).await;
@@ -84,7 +85,7 @@ impl Handler for ImportBatches {
 }
 
 /// An import that is in the leader's log, but perhaps not committed.
-struct Begun {
+struct PendingImport {
     partition: Arc<Partition>,
     committed: Option<Committed>,
     start: Offset,
@@ -99,7 +100,7 @@ async fn begin(
     node: &Broker,
     asked: &ImportedPartition,
     allowance: &mut Allowance,
-) -> Result<Option<Begun>, Failure> {
+) -> Result<Option<PendingImport>, Failure> {
     let id = PartitionId::new(asked.partition_index);
     let partition = node.partition(TopicId::new(asked.topic_id), id);
     let partition = partition.map_err(|error| Failure::bare(of_partition(&error)))?;
@@ -143,7 +144,7 @@ async fn begin(
         partition.traffic.imported(clock.now());
     }
     let end = append.appended.last_offset.next();
-    Ok(Some(Begun {
+    Ok(Some(PendingImport {
         partition,
         committed: append.committed,
         start: source_start.min(end),
@@ -163,7 +164,7 @@ fn invalid(error: InvalidImport) -> Failure {
 /// Waits until the imports are committed, and then advances the log start offsets.
 async fn finish(
     node: &Broker,
-    begun: Vec<Result<Begun, Failure>>,
+    begun: Vec<Result<PendingImport, Failure>>,
     deadline: Instant,
 ) -> Vec<ImportResult> {
     let clock = &node.env.clock;

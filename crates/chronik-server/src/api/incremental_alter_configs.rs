@@ -15,7 +15,7 @@ use chronik_protocol::generated::incremental_alter_configs_response::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 
-use super::config_changes::{Change, ResourceKey, carry_out, refused_twice, twice};
+use super::config_changes::{Change, ResourceKey, apply_changes, duplicate_error, duplicates};
 use super::config_resource::{Resource, authorize, invalid, resource};
 use super::{Access, Context, Handled, Handler, message};
 use crate::telemetry::log_levels::validate_levels;
@@ -32,23 +32,23 @@ impl Handler for IncrementalAlterConfigs {
         context: Context,
         request: IncrementalAlterConfigsRequest,
     ) -> Handled<IncrementalAlterConfigsResponse> {
-        let place = |one: &AlterConfigsResource| -> ResourceKey {
-            (one.resource_type, one.resource_name.clone())
+        let key_of = |resource: &AlterConfigsResource| -> ResourceKey {
+            (resource.resource_type, resource.resource_name.clone())
         };
-        let twice = twice(request.resources.iter().map(place));
-        let read = request.resources.iter().map(|one| {
-            if twice.contains(&place(one)) {
-                Err(refused_twice())
+        let duplicates = duplicates(request.resources.iter().map(key_of));
+        let changes = request.resources.iter().map(|resource| {
+            if duplicates.contains(&key_of(resource)) {
+                Err(duplicate_error())
             } else {
-                change(&context, one)
+                change(&context, resource)
             }
         });
-        let read = read.collect();
-        let outcomes = carry_out(&context, read, request.validate_only).await;
+        let changes = changes.collect();
+        let outcomes = apply_changes(&context, changes, request.validate_only).await;
         let responses = request.resources.into_iter().zip(outcomes);
         IncrementalAlterConfigsResponse {
             responses: responses
-                .map(|(one, outcome)| respond(one, outcome))
+                .map(|(resource, outcome)| respond(resource, outcome))
                 .collect(),
             ..IncrementalAlterConfigsResponse::default()
         }

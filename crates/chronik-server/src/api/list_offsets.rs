@@ -49,19 +49,19 @@ impl Handler for ListOffsets {
     const ACCESS: Access<ListOffsetsRequest> = Access::topics(AclOperation::Describe);
 
     async fn handle(context: Context, request: ListOffsetsRequest) -> Handled<ListOffsetsResponse> {
-        let mut response = answer(&context, &request).await;
+        let mut response = build_response(&context, &request).await;
         let mut is_outdated = false;
         response.visit_errors(&mut |code| is_outdated |= may_be_outdated(code));
         if is_outdated {
             context.node.wait_for_read_barrier().await;
-            response = answer(&context, &request).await;
+            response = build_response(&context, &request).await;
         }
         response.into()
     }
 }
 
 /// Builds the response from this node's current image.
-async fn answer(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+async fn build_response(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let (asked, isolation) = (
         &request.topics,
         IsolationLevel::from_id(request.isolation_level),
@@ -79,7 +79,7 @@ async fn answer(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsR
         for asked in &topic.partitions {
             let place = (topic.name.clone(), asked.partition_index);
             let is_answered = duplicates.get_mut(&place);
-            let is_answered = is_answered.map(|it| std::mem::replace(it, true));
+            let is_answered = is_answered.map(|has_result| std::mem::replace(has_result, true));
             if is_answered != Some(true) {
                 let number = lookups.len();
                 lookups.push(async move {
@@ -239,13 +239,13 @@ async fn look_up(
         timestamp => search(TimeQuery::AtOrAfter(Timestamp::from_millis(timestamp))).await,
     }?;
     if found.is_none() && !positions.has_caught_up {
-        return Err(not_yet(version));
+        return Err(not_caught_up_error(version));
     }
     Ok(found)
 }
 
 /// The error of a new leader whose high watermark may still be behind the committed records.
-const fn not_yet(version: i16) -> ErrorCode {
+const fn not_caught_up_error(version: i16) -> ErrorCode {
     match version {
         ..=4 => ErrorCode::LeaderNotAvailable,
         _ => ErrorCode::OffsetNotAvailable,
@@ -270,9 +270,11 @@ async fn tiered(
     };
     let last = manifest.and_then(|manifest| manifest.entries().next_back().copied());
     Ok(match asked {
-        LATEST_TIERED => last.map(|it| Found::at(it.end.plus(-1), Some(it.last_epoch))),
+        LATEST_TIERED => last.map(|entry| Found::at(entry.end.plus(-1), Some(entry.last_epoch))),
         _ => {
-            let pending = last.map_or(positions.log_start, |it| it.end.max(positions.log_start));
+            let pending = last.map_or(positions.log_start, |entry| {
+                entry.end.max(positions.log_start)
+            });
             Some(Found::in_log(partition, positions, pending))
         }
     })
@@ -318,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_in_two_topics_of_a_name_is_a_duplicate() {
+    fn a_partition_in_two_entries_for_the_same_topic_is_a_duplicate() {
         let topic = |name: &str, partitions: &[i32]| ListOffsetsTopic {
             name: name.into(),
             partitions: partitions

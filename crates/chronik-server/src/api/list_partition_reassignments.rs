@@ -34,11 +34,11 @@ impl Handler for ListPartitionReassignments {
         context: Context,
         request: ListPartitionReassignmentsRequest,
     ) -> Handled<ListPartitionReassignmentsResponse> {
-        answer(&context.node.image(), &request).into()
+        build_response(&context.node.image(), &request).into()
     }
 }
 
-fn answer(
+fn build_response(
     image: &MetadataImage,
     request: &ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
@@ -107,9 +107,9 @@ mod tests {
     const TOPIC: TopicId = TopicId::new(Uuid::from_bytes([1; 16]));
 
     /// A random source that panics if it is used, for decisions that need no randomness.
-    struct Never;
+    struct NoRandomness;
 
-    impl Random for Never {
+    impl Random for NoRandomness {
         fn next_u64(&mut self) -> u64 {
             unreachable!("nothing is drawn")
         }
@@ -117,7 +117,7 @@ mod tests {
 
     fn decide(image: &mut MetadataImage, request: &ControllerRequest) {
         let controller = Controller::new(ControllerSettings::default());
-        let decision = controller.decide(image, request, &mut Never);
+        let decision = controller.decide(image, request, &mut NoRandomness);
         apply(image, decision.records);
     }
 
@@ -146,7 +146,7 @@ mod tests {
     fn a_replica_that_an_internal_topic_gets_is_listed_until_it_is_in_sync() {
         let all = ListPartitionReassignmentsRequest::default();
         let mut image = grown();
-        assert_eq!(answer(&image, &all).topics, []);
+        assert_eq!(build_response(&image, &all).topics, []);
         let wanted = vec![WantedReplicas {
             topic: "__consumer_offsets".to_owned(),
             factor: 3,
@@ -165,7 +165,7 @@ mod tests {
             name: "__consumer_offsets".into(),
             partitions: vec![ongoing],
         };
-        assert_eq!(answer(&image, &all).topics, [topic]);
+        assert_eq!(build_response(&image, &all).topics, [topic]);
 
         let both = AlterPartitionItem {
             partition: PartitionId::new(0),
@@ -180,11 +180,11 @@ mod tests {
             topics: [(TOPIC, vec![both])].into(),
         };
         decide(&mut image, &ControllerRequest::AlterPartition(in_sync));
-        assert_eq!(answer(&image, &all).topics, []);
+        assert_eq!(build_response(&image, &all).topics, []);
     }
 
     #[test]
-    fn a_replica_that_makes_way_for_another_is_listed_with_it() {
+    fn a_replaced_replica_is_listed_together_with_its_replacement() {
         let mut image = grown();
         let asked = PartitionReassignment {
             partition: PartitionId::new(1),
@@ -205,6 +205,6 @@ mod tests {
             removing_replicas: vec![1],
         };
         let all = ListPartitionReassignmentsRequest::default();
-        assert_eq!(answer(&image, &all).topics[0].partitions, [ongoing]);
+        assert_eq!(build_response(&image, &all).topics[0].partitions, [ongoing]);
     }
 }

@@ -69,7 +69,7 @@ impl Handler for Metadata {
         } else {
             asked
                 .into_iter()
-                .map(|asked| answer(&context, &image, &uncreatable, asked))
+                .map(|asked| topic_response(&context, &image, &uncreatable, asked))
                 .collect()
         };
         if request.include_topic_authorized_operations {
@@ -175,7 +175,7 @@ async fn create_missing(context: &Context, asked: &[MetadataRequestTopic]) -> BT
     denied.into_iter().cloned().collect_btree()
 }
 
-fn answer(
+fn topic_response(
     context: &Context,
     image: &MetadataImage,
     uncreatable: &BTreeSet<Str>,
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_wanted_once_and_by_ids_where_there_is_one() {
+    fn requested_topics_are_deduplicated_and_ids_override_names() {
         let names = vec![
             topic(0, Some("b")),
             topic(0, Some("a")),

@@ -75,7 +75,8 @@ fn look_up(
         return Ok(Some((epoch, positions.high_watermark)));
     }
     let found = partition.epoch_end(epoch);
-    let floor = imported.map(|it| it.end(asked.partition, positions.high_watermark.get()));
+    let floor =
+        imported.map(|imported| imported.end(asked.partition, positions.high_watermark.get()));
     let floor =
         floor.filter(|floor| epoch.get() >= 0 && found.is_none_or(|(_, end)| end.get() < *floor));
     Ok(floor.map(|end| (epoch, Offset::new(end))).or(found))

@@ -78,24 +78,24 @@ impl Handler for Produce {
             hints: BTreeSet::new(),
             waiting: Vec::new(),
             refused: Vec::new(),
-            standing: if space.is_none() {
-                Standing::Stuck
+            confidence: if space.is_none() {
+                LeaderConfidence::Stuck
             } else if context.is_cut_off() {
-                Standing::Outdated
+                LeaderConfidence::Outdated
             } else {
-                Standing::Current
+                LeaderConfidence::Current
             },
         };
         let mut response = ProduceResponse {
             responses: writer.topics(&request.topic_data).await,
             ..ProduceResponse::default()
         };
-        if !writer.refused.is_empty() && writer.standing < Standing::TurningAway {
+        if !writer.refused.is_empty() && writer.confidence < LeaderConfidence::Rejecting {
             let is_current = context.node.wait_for_read_barrier().await;
-            writer.standing = if is_current {
-                Standing::Current
+            writer.confidence = if is_current {
+                LeaderConfidence::Current
             } else {
-                Standing::Outdated
+                LeaderConfidence::Outdated
             };
             writer
                 .retry_refused(&request.topic_data, &mut response.responses)
@@ -164,7 +164,7 @@ async fn wait(
             }
             if (acks == Some(Acks::All) || checks >= SYNC_CHECKS)
                 && committed.is_empty()
-                && context.turns_away_write(key, Acks::All)
+                && context.should_reject_write(key, Acks::All)
             {
                 break Some(Err(LeadershipLost));
             }
@@ -235,17 +235,17 @@ struct Writer<'a> {
     waiting: Vec<Waiting>,
     /// The partitions whose errors may be due to outdated metadata.
     refused: Vec<RequestIndex>,
-    standing: Standing,
+    confidence: LeaderConfidence,
 }
 
 /// How confident this node is that it is still the leader, ordered from most to least confident.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
+enum LeaderConfidence {
     Current,
     /// The node's metadata may be outdated, so another node may be the leader.
     Outdated,
     /// The node is cut off and has refused a batch for that reason, so a retry after a read barrier would not help.
-    TurningAway,
+    Rejecting,
     /// The node is cut off, and its journal or the transaction coordinator does not serve the request.
     Stuck,
 }
@@ -328,7 +328,7 @@ impl Writer<'_> {
                 verified.values().all(Result::is_ok) || !self.context.is_cut_off()
             });
             if verified.is_none() {
-                self.standing = Standing::Stuck;
+                self.confidence = LeaderConfidence::Stuck;
             }
             self.verified = verified.unwrap_or_default();
         }
@@ -413,15 +413,15 @@ impl Writer<'_> {
         sequenced: Option<SequencedBatch>,
     ) -> PartitionProduceResponse {
         let number = PartitionId::new(data.index);
-        if self.standing == Standing::Stuck {
+        if self.confidence == LeaderConfidence::Stuck {
             self.context.note_stuck_write();
         }
-        if self.standing == Standing::Stuck
+        if self.confidence == LeaderConfidence::Stuck
             || self
                 .context
-                .turns_away_write((topic, number), self.acks.unwrap_or(Acks::All))
+                .should_reject_write((topic, number), self.acks.unwrap_or(Acks::All))
         {
-            self.standing = self.standing.max(Standing::TurningAway);
+            self.confidence = self.confidence.max(LeaderConfidence::Rejecting);
             return failed(
                 data.index,
                 ErrorCode::NotLeaderOrFollower,
@@ -497,7 +497,7 @@ impl Writer<'_> {
             Failure {
                 code: ErrorCode::OutOfOrderSequenceNumber,
                 ..
-            } if self.standing != Standing::Current => Failure {
+            } if self.confidence != LeaderConfidence::Current => Failure {
                 code: ErrorCode::NotLeaderOrFollower,
                 text: None,
             },

@@ -20,7 +20,7 @@ use crate::replica::partition::Partition;
 
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long to wait for the first repair attempt on a newly found range.
-const VERDICT_MAX: Duration = Duration::from_secs(3);
+const REPAIR_WAIT_MAX: Duration = Duration::from_secs(3);
 const BUSY_MAX: Duration = Duration::from_secs(60);
 const SAMPLE_BYTES_MAX: usize = 8 << 20;
 const RECORD_TIMEOUT_MS: i32 = 20_000;
@@ -69,7 +69,7 @@ async fn salvage(
 ) -> Result<(), String> {
     let (node, (topic_id, index)) = (&context.node, partition.key());
     let ranges = unless_busy(context, || partition.survey_damage()).await?;
-    let deadline = node.env.clock.now() + VERDICT_MAX;
+    let deadline = node.env.clock.now() + REPAIR_WAIT_MAX;
     while partition
         .corrupt_ranges()
         .iter()
@@ -97,7 +97,7 @@ async fn salvage(
             Resource::topic(partition.topic.as_str()),
         )
         .is_ok();
-    let has_room = response
+    let is_below_sample_limit = response
         .ranges
         .iter()
         .map(|range| range.sample.len())
@@ -137,17 +137,17 @@ async fn salvage(
             absent_replicas: absent.clone(),
             ..describe(partition, &range)
         };
-        if may_read && has_room {
+        if may_read && is_below_sample_limit {
             described.sample = range.sample.clone();
         }
         let wanted = (topic_id.get(), index.get(), start.get(), end.get());
         if is_lost
-            && request.drops.iter().any(|one| {
+            && request.drops.iter().any(|requested| {
                 (
-                    one.topic_id,
-                    one.partition,
-                    one.start_offset,
-                    one.end_offset,
+                    requested.topic_id,
+                    requested.partition,
+                    requested.start_offset,
+                    requested.end_offset,
                 ) == wanted
             })
         {

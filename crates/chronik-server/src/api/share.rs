@@ -191,7 +191,7 @@ impl<'a> Exchange<'a> {
         let (node, unsaved) = (&self.context.node, std::mem::take(&mut self.unsaved));
         let partitions: Vec<_> = unsaved
             .values()
-            .map(|it| Arc::clone(&it.partition))
+            .map(|unsaved| Arc::clone(&unsaved.partition))
             .collect();
         let outcomes = node.shares.save(&self.group.id, &partitions).await;
         let has_session = self.has_session();
@@ -220,7 +220,7 @@ impl<'a> Exchange<'a> {
         let mut nodes: Vec<NodeId> = self
             .results
             .values()
-            .filter_map(|it| it.leader?.node)
+            .filter_map(|result| result.leader?.node)
             .collect();
         nodes.sort_unstable();
         nodes.dedup();
@@ -238,7 +238,7 @@ impl PartitionResult {
     fn leader_and_epoch(&self) -> (i32, i32) {
         let leader = self
             .leader
-            .and_then(|it| Some((it.node?.get(), it.epoch.get())));
+            .and_then(|leader| Some((leader.node?.get(), leader.epoch.get())));
         leader.unwrap_or((-1, -1))
     }
 

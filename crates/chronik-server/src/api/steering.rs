@@ -51,7 +51,7 @@ impl Context {
 
     /// Whether a write must fail with NOT_LEADER_OR_FOLLOWER. Writes to a partition that still commits records are
     /// accepted.
-    pub(super) fn turns_away_write(&self, key: TopicIdPartition, acks: Acks) -> bool {
+    pub(super) fn should_reject_write(&self, key: TopicIdPartition, acks: Acks) -> bool {
         self.steer(|steering, now, _| {
             let partition = self.node.replicas.get(key.0, key.1).ok();
             let is_stalled = partition
@@ -61,7 +61,7 @@ impl Context {
                         || self
                             .node
                             .cluster_health
-                            .has_stood_still(key, waits.uncommitted_from)
+                            .is_commit_stalled(key, waits.uncommitted_from)
                 });
             if !is_stalled {
                 steering.on_served_write(now);
@@ -91,7 +91,7 @@ impl Context {
 
     /// Awaits a coordinator's response. If that takes long while this node is cut off, returns NOT_COORDINATOR, so that
     /// the client finds another coordinator. The future is boxed to keep the handler's state small.
-    pub(super) fn coordinated<T>(
+    pub(super) fn await_coordinator<T>(
         &self,
         work: impl Future<Output = Result<T, ErrorCode>>,
     ) -> impl Future<Output = Result<T, ErrorCode>> {
@@ -113,7 +113,7 @@ impl Context {
     }
 
     /// Whether the replicated partitions of a fetch must fail with NOT_LEADER_OR_FOLLOWER.
-    pub(super) fn turns_away_fetch(&self, has_records: bool) -> bool {
+    pub(super) fn should_reject_fetch(&self, has_records: bool) -> bool {
         self.steer(|steering, now, _| steering.on_fetch(now, has_records))
     }
 
@@ -123,7 +123,7 @@ impl Context {
     }
 
     /// Whether a group's heartbeat must fail with NOT_COORDINATOR.
-    pub(super) fn turns_away_heartbeat(&self) -> bool {
+    pub(super) fn should_reject_heartbeat(&self) -> bool {
         self.steer(|steering, now, _| steering.on_heartbeat(now))
     }
 

@@ -56,7 +56,7 @@ pub(super) async fn update_producer(
     loop {
         let image = node.image();
         let updated = node.transactions.update_producer(&image, request.clone());
-        match context.coordinated(updated).await? {
+        match context.await_coordinator(updated).await? {
             Some(producer) => return Ok(producer),
             None => {
                 // The client retries COORDINATOR_LOAD_IN_PROGRESS, but would not understand the controller's error
@@ -67,7 +67,7 @@ pub(super) async fn update_producer(
                         .await
                         .map_err(|_| ErrorCode::CoordinatorLoadInProgress)
                 };
-                request.unused_id = Some(context.coordinated(id).await?);
+                request.unused_id = Some(context.await_coordinator(id).await?);
             }
         }
     }

@@ -30,7 +30,7 @@ impl Handler for UnregisterController {
             .quorum
             .voters()
             .iter()
-            .any(|it| it.node_id == id);
+            .any(|voter| voter.node_id == id);
         respond(match is_voter {
             true => ApiError::new(
                 ErrorCode::InvalidRequest,

@@ -142,11 +142,11 @@ impl Broker {
 
     /// The disk space for rebuilding replicas. It is reported only while a lack of space blocks every rebuild.
     fn rebuild_budget(&self) -> Option<BudgetUsage> {
-        let (needed, room) = (*self.replicas.replication().rebuild_shortage.read())?;
+        let (needed, available) = (*self.replicas.replication().rebuild_shortage.read())?;
         Some(BudgetUsage {
             name: "rebuild_space",
             used: needed,
-            limit: room.max(1),
+            limit: available.max(1),
             is_critical: true,
             remedy: "grow the volume, or delete the -stale directory that the node's log names (rebuild_lacks_space) while the other replicas of that partition are in sync",
         })

@@ -42,7 +42,7 @@ impl std::fmt::Debug for LastFetch {
 }
 
 /// A request's session and its partitions.
-pub(crate) struct Begun {
+pub(crate) struct StartedFetch {
     /// The session id for the response; `None` is sent as 0.
     pub(crate) session: Option<i32>,
     /// Whether the response lists only changed partitions.
@@ -88,7 +88,7 @@ impl FetchSessions {
         last: &LastFetch,
         version: i16,
         request: &FetchRequest,
-    ) -> Result<Begun, ErrorCode> {
+    ) -> Result<StartedFetch, ErrorCode> {
         let (id, uses_ids) = (request.session_id, version >= 13);
         if request.session_epoch > 0 {
             let mut set = self.advance(now, uses_ids, request)?;
@@ -99,7 +99,7 @@ impl FetchSessions {
                 self.remove(id);
                 return Err(ErrorCode::FetchSessionIdNotFound);
             }
-            return Ok(Begun {
+            return Ok(StartedFetch {
                 session: Some(id),
                 incremental: true,
                 set,
@@ -130,7 +130,7 @@ impl FetchSessions {
         if is_charged && is_spare && session.is_none() && !set.is_empty() {
             *last.0.lock() = Some(Arc::clone(shared));
         }
-        Ok(Begun {
+        Ok(StartedFetch {
             session,
             incremental: false,
             set,
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_charged_for_its_partitions_and_idle_ones_make_room() {
+    fn a_session_is_charged_for_its_partitions_and_idle_sessions_are_evicted() {
         let sessions = sessions(10);
         let id = open(&sessions, 0).unwrap();
         // Half of the pool stays free for unread responses.

@@ -78,7 +78,9 @@ impl NodeReport {
         w.str(&self.version);
         self.usage.write(&mut w);
         if version >= 1 {
-            w.option(self.backup.as_ref(), |w, it| write_backup(w, it, version));
+            w.option(self.backup.as_ref(), |w, backup| {
+                write_backup(w, backup, version)
+            });
         }
         w.bytes.into()
     }

@@ -80,16 +80,16 @@ impl Broker {
 
     /// The disks of all running nodes, and the size of each partition's largest replica.
     async fn usage(&self, image: &MetadataImage) -> Result<Usage, ApiError> {
-        let answers = self.node_reports(image, Scope::All, REPORT_MAX).await;
+        let node_reports = self.node_reports(image, Scope::All, REPORT_MAX).await;
         let mut active = image.brokers().filter(|b| b.is_active() && reports(b));
-        if let Some(silent) = active.find(|broker| !answers.contains_key(&broker.node)) {
+        if let Some(silent) = active.find(|broker| !node_reports.contains_key(&broker.node)) {
             return Err(ApiError::new(
                 ErrorCode::RequestTimedOut,
                 format!("Node {} did not report its disk usage.", silent.node),
             ));
         }
         let mut usage = Usage::default();
-        for report in answers.into_values() {
+        for report in node_reports.into_values() {
             usage.disks.extend(report.usage.disks);
             for (partition, bytes) in report.usage.sizes {
                 let size = usage.sizes.entry(partition).or_default();

@@ -59,7 +59,7 @@ impl Broker {
             return statuses;
         }
         let own = self.security.tls.status(&self.env.clock);
-        let (own, others) = tokio::join!(own, self.ask_about_tls(None));
+        let (own, others) = tokio::join!(own, self.request_tls_reports(None));
         statuses.insert(self.config.node_id, own);
         statuses.extend(others.into_iter().filter_map(|(node, response)| {
             Some((node, FORMAT.decode(&response?, read_status).ok()?))
@@ -71,7 +71,7 @@ impl Broker {
     /// internal TLS.
     pub(crate) async fn verdicts(&self, candidate: &Candidate) -> Vec<(NodeId, Option<Verdict>)> {
         let read = |response: Bytes| FORMAT.decode(&response, |r| r.option(read_verdict)).ok()?;
-        let responses = self.ask_about_tls(Some(candidate)).await.into_iter();
+        let responses = self.request_tls_reports(Some(candidate)).await.into_iter();
         let verdicts = responses.map(|(node, response)| (node, response.and_then(read)));
         verdicts.collect()
     }
@@ -97,7 +97,10 @@ impl Broker {
         Ok(FORMAT.encode(|w| w.option(verdict.as_ref(), write_verdict)))
     }
 
-    async fn ask_about_tls(&self, candidate: Option<&Candidate>) -> Vec<(NodeId, Option<Bytes>)> {
+    async fn request_tls_reports(
+        &self,
+        candidate: Option<&Candidate>,
+    ) -> Vec<(NodeId, Option<Bytes>)> {
         let (image, body) = (
             self.image(),
             FORMAT.encode(|w| w.option(candidate, write_candidate)),

@@ -54,8 +54,11 @@ impl GroupCoordinator {
     ) -> Self {
         let (groups, consumer) = (&config.groups, &config.group_protocols);
         let assignors = consumer.assignors.iter();
-        let assignors =
-            assignors.filter_map(|name| Assignor::ALL.into_iter().find(|it| it.name() == *name));
+        let assignors = assignors.filter_map(|name| {
+            Assignor::ALL
+                .into_iter()
+                .find(|assignor| assignor.name() == *name)
+        });
         let settings = Settings {
             session_timeout_min: groups.session_timeout_min,
             session_timeout_max: groups.session_timeout_max,
@@ -87,33 +90,33 @@ impl GroupCoordinator {
 
     /// Sends a request to the shard that stores `group`. An error code applies to the whole request: this node is not,
     /// or not yet, the coordinator.
-    pub(crate) async fn ask(
+    pub(crate) async fn submit(
         &self,
         image: &MetadataImage,
         group: &str,
         request: Request,
         memory: Option<RequestReservation>,
     ) -> Result<Reply, ErrorCode> {
-        let shard = self.place(image, group)?;
-        self.runtime.ask(shard, request, memory).await
+        let shard = self.partition_for(image, group)?;
+        self.runtime.submit(shard, request, memory).await
     }
 
     /// The partition of `__consumer_offsets` that stores `group`.
-    pub(crate) fn place(
+    pub(crate) fn partition_for(
         &self,
         image: &MetadataImage,
         group: &str,
     ) -> Result<PartitionId, ErrorCode> {
-        self.runtime.place(image, group)
+        self.runtime.partition_for(image, group)
     }
 
     /// Sends a request to the given shard.
-    pub(crate) async fn ask_shard(
+    pub(crate) async fn submit_to_shard(
         &self,
         partition: PartitionId,
         request: Request,
     ) -> Result<Reply, ErrorCode> {
-        self.runtime.ask(partition, request, None).await
+        self.runtime.submit(partition, request, None).await
     }
 
     /// Takes the verification guard for a producer's offset commit in a shard. Returns `None` if the producer's
@@ -140,7 +143,9 @@ impl GroupCoordinator {
         guard: Option<VerificationGuard>,
     ) -> Result<Reply, ErrorCode> {
         let request = Request::TxnOffsetCommit(commit);
-        self.runtime.ask_verified(shard, request, None, guard).await
+        self.runtime
+            .submit_verified(shard, request, None, guard)
+            .await
     }
 
     /// Appends a marker to a partition of `__consumer_offsets`, which commits or aborts the producer's pending offsets.
@@ -156,7 +161,7 @@ impl GroupCoordinator {
             return ErrorCode::UnknownTopicOrPartition;
         }
         match self
-            .ask_shard(partition, Request::WriteMarker(marker))
+            .submit_to_shard(partition, Request::WriteMarker(marker))
             .await
         {
             Ok(Reply::WriteMarker(code)) => code,
@@ -185,7 +190,11 @@ impl GroupCoordinator {
     pub(crate) async fn shard_limit_usage(&self) -> Vec<(&'static str, usize, usize)> {
         let mut fullest = Vec::new();
         for shard in self.shards() {
-            if let Ok(usage) = self.runtime.look(shard, GroupShard::limit_usage).await {
+            if let Ok(usage) = self
+                .runtime
+                .read_state(shard, GroupShard::limit_usage)
+                .await
+            {
                 fullest.resize(usage.len(), ("", 0, 0));
                 for (fullest, usage) in fullest.iter_mut().zip(usage) {
                     *fullest = usage.max(*fullest);
@@ -201,8 +210,9 @@ impl GroupCoordinator {
         partition: PartitionId,
         group: Str,
     ) -> Result<Vec<GroupEvent>, ErrorCode> {
-        let look = move |shard: &GroupShard| shard.events(&group).cloned().collect::<Vec<_>>();
-        self.runtime.look(partition, look).await
+        let read_state =
+            move |shard: &GroupShard| shard.events(&group).cloned().collect::<Vec<_>>();
+        self.runtime.read_state(partition, read_state).await
     }
 
     /// Loads the partition's log again if the load has skipped a corrupt range.

@@ -226,12 +226,12 @@ pub(super) async fn inspect<S: ServedShard>(
 async fn committed_beyond<P: Into<Option<Positions>>>(
     partition: &Arc<Partition>,
     at: Offset,
-    ask: impl Fn(&Partition) -> Result<P, PartitionError>,
+    read_positions: impl Fn(&Partition) -> Result<P, PartitionError>,
 ) -> Result<Offset, PartitionError> {
     loop {
         let waiter = Arc::new(FetchWaiter::default());
         let _parked = Parked(partition, partition.park(&waiter));
-        let known = ask(partition)?.into();
+        let known = read_positions(partition)?.into();
         match known.map(|positions| positions.high_watermark) {
             Some(upto) if upto > at => return Ok(upto),
             _ => waiter.woken().await,
@@ -431,7 +431,7 @@ impl<S: ServedShard> Loaded<S> {
     fn batch(&mut self, partition: &Partition, bytes: &Bytes) {
         let records = match RecordIter::new(bytes, DECOMPRESSED_BYTES_MAX) {
             Ok(records) => records,
-            Err(error) => return self.refuse(partition, &error),
+            Err(error) => return self.skip_unreadable(partition, &error),
         };
         let header = records.header();
         let (producer, is_transactional) = (
@@ -456,15 +456,15 @@ impl<S: ServedShard> Loaded<S> {
                         false => self.shard.replay(key, value),
                     };
                     if let Err(error) = replayed {
-                        self.refuse(partition, &error);
+                        self.skip_unreadable(partition, &error);
                     }
                 }
-                Err(error) => return self.refuse(partition, &error),
+                Err(error) => return self.skip_unreadable(partition, &error),
             }
         }
     }
 
-    fn refuse(&mut self, partition: &Partition, error: &dyn std::fmt::Display) {
+    fn skip_unreadable(&mut self, partition: &Partition, error: &dyn std::fmt::Display) {
         self.unreadable += 1;
         self.shard.records_skipped(self.next);
         if self.unreadable <= REPORTED_MAX {

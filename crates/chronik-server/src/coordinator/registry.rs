@@ -100,7 +100,7 @@ impl RegistryCoordinator {
             let state = shard.state();
             (state.size(), state.write_block().is_some())
         };
-        self.runtime.look(PARTITION, status).await.ok()
+        self.runtime.read_state(PARTITION, status).await.ok()
     }
 
     /// Checks the schema id in `usage`, if there is one. An accepted id stays valid while the returned offset stays the
@@ -252,7 +252,7 @@ impl RegistryCoordinator {
     }
 
     async fn snapshot(&self, request: Request) -> Result<Snapshot, Unserved> {
-        match self.runtime.ask(PARTITION, request, None).await {
+        match self.runtime.submit(PARTITION, request, None).await {
             Ok(Reply::Snapshot(snapshot)) => Ok(snapshot),
             Ok(_) | Err(_) => Err(Unserved::NotLeader),
         }
@@ -282,7 +282,7 @@ impl RegistryCoordinator {
         let mut unserved = Unserved::NotLeader;
         for batch in batches(records) {
             let request = Request::Append(end, batch);
-            match self.runtime.ask(PARTITION, request, None).await {
+            match self.runtime.submit(PARTITION, request, None).await {
                 Ok(Reply::Appended(next)) => end = next,
                 Ok(Reply::Stale | Reply::Failed(AppendFailed::NotLeader)) => return Err(unserved),
                 Ok(Reply::Failed(failed)) => {
@@ -338,7 +338,7 @@ mod tests {
             value: None,
         };
         let records = [600_000, 400_000, 100_000, 1, 1_040_000].map(record);
-        let sizes = |batch: Vec<Record>| batch.iter().map(|one| one.key.len()).collect();
+        let sizes = |batch: Vec<Record>| batch.iter().map(|record| record.key.len()).collect();
         let split: Vec<Vec<_>> = batches(records.to_vec()).into_iter().map(sizes).collect();
         assert_eq!(
             split,

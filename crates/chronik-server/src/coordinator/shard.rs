@@ -27,7 +27,7 @@ use chronik_types::{ErrorCode, Instant, LeaderEpoch, TopicId};
 use chronik_variants::BrokenVariant;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::LoadFacts;
+use super::LoadStats;
 use super::load::load;
 use super::served_shard::{ServedShard, ShardEvent};
 use super::warm::Warm;
@@ -70,7 +70,7 @@ pub(super) enum Predecessor<S> {
     /// The follower, which may have replayed most of the log.
     Follower(Option<Warm<S>>),
     /// An earlier task of the same leadership. It may append until this channel closes.
-    Task(watch::Receiver<Option<LoadFacts>>),
+    Task(watch::Receiver<Option<LoadStats>>),
 }
 
 /// The owner of one shard's state.
@@ -90,7 +90,7 @@ impl<S: ServedShard> ShardTask<S> {
     pub(super) async fn run(
         self,
         commands: mpsc::Receiver<Command<S>>,
-        loading: watch::Sender<Option<LoadFacts>>,
+        loading: watch::Sender<Option<LoadStats>>,
     ) {
         let started = self.env.clock.now();
         let warm = match self.predecessor {
@@ -138,7 +138,7 @@ impl<S: ServedShard> ShardTask<S> {
             in_a_row: 0,
         };
         serving.shard.loaded(serving.now());
-        loading.send_replace(Some(LoadFacts {
+        loading.send_replace(Some(LoadStats {
             unreadable: loaded.unreadable,
             damaged: loaded.damaged,
             took,
@@ -227,8 +227,8 @@ impl<S: ServedShard> Serving<S> {
             biased;
             outcome = committed(oldest) => Event::Committed(outcome),
             command = commands.recv() => Event::Command(command),
-            () = until_then(clock, until) => Event::CommitTimeout,
-            () = until_then(clock, deadline) => Event::Deadline,
+            () = sleep_until_deadline(clock, until) => Event::CommitTimeout,
+            () = sleep_until_deadline(clock, deadline) => Event::Deadline,
         }
     }
 
@@ -253,7 +253,7 @@ impl<S: ServedShard> Serving<S> {
                     .unknown_topics(|id| image.topic_by_id(id).is_some());
                 self.run_timers();
             }
-            Command::Inspect(look) => look(&self.shard),
+            Command::Inspect(read_state) => read_state(&self.shard),
         }
     }
 
@@ -436,7 +436,7 @@ async fn committed<R>(oldest: Option<&mut Uncommitted<R>>) -> Result<(), Leaders
     }
 }
 
-async fn until_then(clock: &chronik_io::Clock, then: Option<Instant>) {
+async fn sleep_until_deadline(clock: &chronik_io::Clock, then: Option<Instant>) {
     match then {
         Some(then) => clock.sleep_until(then).await,
         None => std::future::pending().await,

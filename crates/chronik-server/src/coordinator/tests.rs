@@ -127,7 +127,7 @@ impl Node {
     }
 
     async fn add(&self, number: u8) -> Result<Result<u8, AppendFailed>, ErrorCode> {
-        self.runtime.ask(PARTITION, number, None).await
+        self.runtime.submit(PARTITION, number, None).await
     }
 }
 
@@ -168,14 +168,14 @@ fn changed(registration: PartitionRegistration) -> Vec<MetadataRecord> {
 }
 
 #[tokio::test]
-async fn a_state_goes_on_through_leader_epochs_until_another_node_has_led() {
+async fn a_shard_is_kept_across_leader_epochs_until_another_node_has_led() {
     let lost = Err(ErrorCode::NotCoordinator);
     for (epoch, answer) in [(1, Ok(Ok(2))), (2, lost)] {
         let dir = tempfile::tempdir().unwrap();
         let mut node = Node::new(dir.path()).await;
         node.decide(created(&[NODE, OTHER])).await;
         let runtime = Arc::clone(&node.runtime);
-        let asked = tokio::spawn(async move { runtime.ask(PARTITION, 2, None).await });
+        let asked = tokio::spawn(async move { runtime.submit(PARTITION, 2, None).await });
         let held = node.replicas.get(TOPIC, PARTITION).unwrap();
         while held.log_offsets().log_end == Offset::ZERO {
             tokio::task::yield_now().await;
@@ -188,7 +188,7 @@ async fn a_state_goes_on_through_leader_epochs_until_another_node_has_led() {
 }
 
 #[tokio::test]
-async fn another_state_machine_answers_what_is_committed_and_takes_back_what_is_not() {
+async fn a_shard_responds_after_the_commit_and_rolls_back_a_failed_append() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::new(dir.path()).await;
     node.decide(created(&[NODE])).await;
@@ -219,7 +219,7 @@ async fn another_state_machine_answers_what_is_committed_and_takes_back_what_is_
     };
     tokio::select! {
         biased;
-        answer = &mut asked => panic!("{answer:?}, and the other replica lacks it"),
+        answer = &mut asked => panic!("got {answer:?} before the follower had the record"),
         () = appended => {}
     }
     let copied = FollowerOffsets {

@@ -67,12 +67,12 @@ impl TransactionCoordinator {
     }
 
     /// The partition of `__transaction_state` that stores a transactional id.
-    pub(crate) fn place(
+    pub(crate) fn partition_for(
         &self,
         image: &MetadataImage,
         transactional_id: &str,
     ) -> Result<PartitionId, ErrorCode> {
-        self.runtime.place(image, transactional_id)
+        self.runtime.partition_for(image, transactional_id)
     }
 
     /// Handles InitProducerId or EndTxn, and returns the id and epoch that the producer continues with. Returns `None`
@@ -82,11 +82,11 @@ impl TransactionCoordinator {
         image: &MetadataImage,
         request: ProducerRequest,
     ) -> Result<Option<Producer>, ErrorCode> {
-        let shard = self.place(image, &request.transactional_id)?;
+        let shard = self.partition_for(image, &request.transactional_id)?;
         if matches!(request.operation, Operation::Init { .. }) {
             Box::pin(self.evict_if_nearly_full()).await;
         }
-        match self.ask(shard, Request::Producer(request)).await? {
+        match self.submit(shard, Request::Producer(request)).await? {
             Reply::Producer(producer) => Ok(Some(producer)),
             Reply::NeedsProducerId => Ok(None),
             other => unexpected(&other),
@@ -165,8 +165,11 @@ impl TransactionCoordinator {
         image: &MetadataImage,
         transactional_id: Str,
     ) -> Result<TransactionMetadata, ErrorCode> {
-        let shard = self.place(image, &transactional_id)?;
-        match self.ask(shard, Request::Describe(transactional_id)).await? {
+        let shard = self.partition_for(image, &transactional_id)?;
+        match self
+            .submit(shard, Request::Describe(transactional_id))
+            .await?
+        {
             Reply::Described(metadata) => Ok(*metadata),
             other => unexpected(&other),
         }
@@ -180,7 +183,7 @@ impl TransactionCoordinator {
     ) -> Result<Vec<ListedTransaction>, ErrorCode> {
         let mut all = Vec::new();
         for shard in self.runtime.shards() {
-            match self.ask(shard, Request::List(filter.clone())).await {
+            match self.submit(shard, Request::List(filter.clone())).await {
                 Ok(Reply::Listed(listed)) => all.extend(listed),
                 Ok(other) => unexpected(&other),
                 Err(ErrorCode::NotCoordinator) => {}
@@ -216,12 +219,12 @@ impl TransactionCoordinator {
             unused_id: None,
             owner: Owner::default(),
         });
-        let shard = self.place(image, transactional_id)?;
-        self.ask(shard, request).await
+        let shard = self.partition_for(image, transactional_id)?;
+        self.submit(shard, request).await
     }
 
-    async fn ask(&self, shard: PartitionId, request: Request) -> Result<Reply, ErrorCode> {
-        match self.runtime.ask(shard, request, None).await? {
+    async fn submit(&self, shard: PartitionId, request: Request) -> Result<Reply, ErrorCode> {
+        match self.runtime.submit(shard, request, None).await? {
             Reply::Failed(code) => Err(code),
             Reply::MemoryFull => {
                 // Clients retry, so a refusal is logged only when the count reaches a power of two.

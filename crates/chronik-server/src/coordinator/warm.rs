@@ -27,12 +27,12 @@ impl<S: ServedShard> Warm<S> {
         settings: &S::Settings,
     ) -> Self {
         let (stop, stopped) = oneshot::channel();
-        let (give, state) = oneshot::channel();
+        let (state_sender, state) = oneshot::channel();
         let (clock, settings) = (env.clock.clone(), settings.clone());
         task::spawn_owner(&env.exit, "standby coordinator", async move {
             let loaded = keep_warm::<S>(&clock, &partition, &settings, stopped).await;
             // The receiver is gone if the replica has been removed from this node.
-            let _ = give.send(loaded);
+            let _ = state_sender.send(loaded);
         });
         Self { topic, stop, state }
     }

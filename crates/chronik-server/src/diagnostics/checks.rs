@@ -56,10 +56,10 @@ impl Diagnostics {
                 .iter()
                 .filter_map(|der| Certificate::parse(der))
                 .min_by_key(Certificate::not_after);
-            findings.extend(first.and_then(|it| {
-                let validity = [it.not_before(), it.not_after()]
+            findings.extend(first.and_then(|certificate| {
+                let validity = [certificate.not_before(), certificate.not_after()]
                     .map(|seconds| i64::try_from(seconds.saturating_mul(1000)).unwrap_or(i64::MAX));
-                nodes::certificate(now, me, listener, &it.subject(), validity)
+                nodes::certificate(now, me, listener, &certificate.subject(), validity)
             }));
         }
         findings
@@ -79,7 +79,7 @@ impl Diagnostics {
             for listener in self
                 .advertised(&self.node.image())
                 .iter()
-                .filter(|it| it.addresses.len() > 2)
+                .filter(|listener| listener.addresses.len() > 2)
             {
                 let dials =
                     listener.addresses.iter().map(
@@ -120,7 +120,7 @@ impl Diagnostics {
             // leader's size.
             let Some(state) = image
                 .topic_by_id(topic)
-                .and_then(|it| it.partition(number))
+                .and_then(|topic_image| topic_image.partition(number))
                 .filter(|state| state.isr.contains(&me))
             else {
                 continue;
@@ -196,10 +196,14 @@ impl Diagnostics {
                     Some(topic.name.to_string())
                 })
                 .clients;
-            let writers = clients.iter().filter(|it| {
-                !it.writes.is_empty() && it.last_request_ms_ago < now.rounds(20).unsigned_abs()
+            let writers = clients.iter().filter(|client| {
+                !client.writes.is_empty()
+                    && client.last_request_ms_ago < now.rounds(20).unsigned_abs()
             });
-            let writers: BTreeSet<_> = writers.take(10).map(|it| it.identity.to_string()).collect();
+            let writers: BTreeSet<_> = writers
+                .take(10)
+                .map(|client| client.identity.to_string())
+                .collect();
             (!writers.is_empty()).then(|| {
                 nodes::hot_partition(
                     topic.name.as_str(),
@@ -227,13 +231,13 @@ impl Diagnostics {
                 && brokers
                     .iter()
                     .all(|broker| is_loopback(&broker.host) && broker.port == listener.port);
-            let addresses = brokers.into_iter().map(|it| {
+            let addresses = brokers.into_iter().map(|broker| {
                 (
-                    it.node,
-                    if it.host.contains(':') {
-                        format!("[{}]:{}", it.host, it.port)
+                    broker.node,
+                    if broker.host.contains(':') {
+                        format!("[{}]:{}", broker.host, broker.port)
                     } else {
-                        format!("{}:{}", it.host, it.port)
+                        format!("{}:{}", broker.host, broker.port)
                     },
                 )
             });

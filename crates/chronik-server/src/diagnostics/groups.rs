@@ -21,29 +21,30 @@ const BATCH_OFFSETS: usize = 4000;
 
 /// The positions to query on one leader, and the slots that receive the results.
 #[derive(Default)]
-struct Question<'a> {
+struct LeaderQuery<'a> {
     topics: Vec<(String, Vec<Position>)>,
-    places: Vec<&'a mut Option<LogFacts>>,
+    slots: Vec<&'a mut Option<LogFacts>>,
 }
 
 impl Diagnostics {
     /// Evaluates this node's groups. Returns a finding if some groups could not be evaluated.
-    pub(super) async fn judge_groups(&self, access: &Arc<dyn NodeAccess>) -> Option<Finding> {
+    pub(super) async fn evaluate_groups(&self, access: &Arc<dyn NodeAccess>) -> Option<Finding> {
         let (now, image, groups) = (self.now(), self.node.image(), &self.node.groups);
         let Ok(client) = self.connect(access).await else {
-            return Some(self.not_checked("cannot judge its groups without metadata"));
+            return Some(self.not_checked("cannot check its groups without metadata"));
         };
-        let mut room = self.node.config.memory_budget() / BUDGET_BYTES_PER_OFFSET;
-        let (mut batch, mut room_before, mut left_out, mut unavailable) =
-            (Vec::new(), room, 0, Unavailable::default());
+        let mut budget = self.node.config.memory_budget() / BUDGET_BYTES_PER_OFFSET;
+        let (mut batch, mut budget_before, mut left_out, mut unavailable) =
+            (Vec::new(), budget, 0, Unavailable::default());
         for have_members in [true, false] {
             for shard in groups.shards() {
-                let (samples, omitted) =
-                    groups.samples(&image, shard, have_members, &mut room).await;
+                let (samples, omitted) = groups
+                    .samples(&image, shard, have_members, &mut budget)
+                    .await;
                 batch.extend(samples);
                 left_out += omitted;
-                if room_before - room >= BATCH_OFFSETS {
-                    self.judge_batch(
+                if budget_before - budget >= BATCH_OFFSETS {
+                    self.evaluate_batch(
                         now,
                         &client,
                         &image,
@@ -51,20 +52,20 @@ impl Diagnostics {
                         &mut unavailable,
                     )
                     .await;
-                    room_before = room;
+                    budget_before = budget;
                 }
             }
         }
-        self.judge_batch(now, &client, &image, batch, &mut unavailable)
+        self.evaluate_batch(now, &client, &image, batch, &mut unavailable)
             .await;
         self.judge.lock().end_round(now);
         (left_out > 0).then(|| {
-            self.not_checked(&format!("does not judge {left_out} of its groups"))
+            self.not_checked(&format!("does not check {left_out} of its groups"))
                 .with_remedy("delete unused groups, or raise chronik.memory.budget.bytes")
         })
     }
 
-    async fn judge_batch(
+    async fn evaluate_batch(
         &self,
         now: Now,
         client: &Client,
@@ -72,21 +73,21 @@ impl Diagnostics {
         mut groups: Vec<GroupSample>,
         unavailable: &mut Unavailable,
     ) {
-        let mut questions = self.questions(image, &mut groups);
-        questions.retain(|node, _| !unavailable.contains(*node));
-        let queries = questions
+        let mut leader_queries = self.leader_queries(image, &mut groups);
+        leader_queries.retain(|node, _| !unavailable.contains(*node));
+        let queries = leader_queries
             .iter_mut()
-            .map(|(node, question)| (*node, Query::Logs(std::mem::take(&mut question.topics))))
+            .map(|(node, query)| (*node, Query::Logs(std::mem::take(&mut query.topics))))
             .collect();
         for (node, logs) in client.diagnose::<Logs>(queries, unavailable).await {
-            for (place, facts) in questions
+            for (slot, facts) in leader_queries
                 .remove(&node)
                 .unwrap_or_default()
-                .places
+                .slots
                 .into_iter()
                 .zip(logs)
             {
-                *place = facts;
+                *slot = facts;
             }
         }
         let mut open = BTreeMap::<Subject, Vec<Finding>>::new();
@@ -103,12 +104,15 @@ impl Diagnostics {
         }
     }
 
-    fn questions<'a>(
+    fn leader_queries<'a>(
         &self,
         image: &MetadataImage,
         groups: &'a mut [GroupSample],
-    ) -> BTreeMap<NodeId, Question<'a>> {
-        let (judge, mut questions) = (self.judge.lock(), BTreeMap::<NodeId, Question<'_>>::new());
+    ) -> BTreeMap<NodeId, LeaderQuery<'a>> {
+        let (judge, mut leader_queries) = (
+            self.judge.lock(),
+            BTreeMap::<NodeId, LeaderQuery<'_>>::new(),
+        );
         for group in groups {
             for topic in &mut group.topics {
                 let known = image.topic(&topic.name);
@@ -120,23 +124,23 @@ impl Diagnostics {
                     }) else {
                         continue;
                     };
-                    let (question, position) = (
-                        questions.entry(leader).or_default(),
+                    let (query, position) = (
+                        leader_queries.entry(leader).or_default(),
                         judge.position(&group.name, &topic.name, partition),
                     );
-                    match question
+                    match query
                         .topics
                         .last_mut()
                         .filter(|(name, _)| *name == topic.name)
                     {
                         Some((_, positions)) => positions.push(position),
-                        None => question.topics.push((topic.name.clone(), vec![position])),
+                        None => query.topics.push((topic.name.clone(), vec![position])),
                     }
-                    question.places.push(&mut partition.log);
+                    query.slots.push(&mut partition.log);
                 }
             }
         }
-        questions
+        leader_queries
     }
 
     /// Serves a group coordinator's query about the logs at the given positions.

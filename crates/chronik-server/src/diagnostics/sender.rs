@@ -29,7 +29,7 @@ pub(crate) struct Receivers {
     alerts: Option<Receiver>,
     heartbeat: Option<Receiver>,
     /// Notified after each update of the ledger.
-    pub(super) news: Notify,
+    pub(super) ledger_updated: Notify,
 }
 
 struct Receiver {
@@ -70,7 +70,7 @@ impl Receivers {
         Ok(Self {
             alerts: receiver(alerts::URL)?,
             heartbeat: receiver(alerts::HEARTBEAT_URL)?,
-            news: Notify::new(),
+            ledger_updated: Notify::new(),
         })
     }
 
@@ -150,9 +150,9 @@ impl Diagnostics {
             return;
         };
         loop {
-            self.receivers.news.notified().await;
+            self.receivers.ledger_updated.notified().await;
             let now_ms = self.now().ms;
-            let mut news = {
+            let mut unsent = {
                 let state = self.state.lock();
                 let is_paused = (1..=PAUSE_MAX.as_millis() as i64)
                     .contains(&state.ledger.paused_until_ms.saturating_sub(now_ms));
@@ -162,11 +162,11 @@ impl Diagnostics {
                     state.ledger.unsent(now_ms)
                 }
             };
-            if !news.is_empty() {
-                let message = self.compose(receiver, |sender| sender.message(&mut news));
+            if !unsent.is_empty() {
+                let message = self.compose(receiver, |sender| sender.message(&mut unsent));
                 let result = self.deliver(receiver, Some(message)).await;
                 self.with_ledger(|ledger| match result {
-                    Ok(()) => ledger.mark_sent(&news),
+                    Ok(()) => ledger.mark_sent(&unsent),
                     Err(failed) => {
                         ledger.paused_until_ms = self.now().ms + failed.pause.as_millis() as i64
                     }
@@ -175,7 +175,7 @@ impl Diagnostics {
         }
     }
 
-    pub(super) async fn keep_beating(&self) {
+    pub(super) async fn keep_sending_heartbeats(&self) {
         let Some(receiver) = &self.receivers.heartbeat else {
             return;
         };

@@ -25,10 +25,9 @@ impl Diagnostics {
             next = clock.now() + self.interval();
             // A node older than 0.5.0 would deny the internal client's requests, and so would appear unhealthy.
             let image = self.node.image();
-            if image
-                .brokers()
-                .any(|it| !it.fenced && !image.node_supports(it.node, ChronikVersion::SingleSignOn))
-            {
+            if image.brokers().any(|broker| {
+                !broker.fenced && !image.node_supports(broker.node, ChronikVersion::SingleSignOn)
+            }) {
                 continue;
             }
             drop(image);
@@ -47,7 +46,7 @@ impl Diagnostics {
                 };
                 let overview = tokio::time::timeout(STEP_MAX, Box::pin(taken)).await;
                 log(&self.update(overview.unwrap_or_else(|_| Err("timed out".to_owned()))));
-                self.receivers.news.notify_one();
+                self.receivers.ledger_updated.notify_one();
             }
         }
     }
@@ -100,7 +99,9 @@ impl Diagnostics {
                 )]
             }
         };
-        let has_offline = findings.iter().any(|it| it.is(code::PARTITIONS_OFFLINE));
+        let has_offline = findings
+            .iter()
+            .any(|finding| finding.is(code::PARTITIONS_OFFLINE));
         // A finding ends only if it was checked again. The findings of a node that does not respond therefore stay
         // open, except those about its groups, which move to another coordinator.
         let was_checked = |finding: &Finding| {
@@ -112,7 +113,11 @@ impl Diagnostics {
                 return false;
             };
             let have_all_responded = overview.nodes.values().all(|node| {
-                !node.is_silent() || node.registered.as_ref().is_some_and(|it| it.fenced)
+                !node.is_silent()
+                    || node
+                        .registered
+                        .as_ref()
+                        .is_some_and(|registration| registration.fenced)
             });
             let is_gone = |id: &NodeId| !overview.nodes.contains_key(id);
             match (&finding.subject, finding.node.map(NodeId::new)) {

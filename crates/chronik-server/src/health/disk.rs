@@ -98,7 +98,7 @@ impl DiskHealth {
             }
             let needs_peers = self.monitor.lock().needs_peers();
             let peers = if needs_peers {
-                wire::ask_peers(node).await
+                wire::fetch_peer_latencies(node).await
             } else {
                 Vec::new()
             };

@@ -83,7 +83,7 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         let is_applied = !join_all(submissions).await.contains(&false);
         published = state.filter(|_| is_applied);
         for broker in assessment.restored.difference(&restored) {
-            tracing::warn!(event = "stepping_aside_undone", node = %broker, "a stall has moved with a broker's leaderships, so it comes from the load; the broker gets them back, and stays");
+            tracing::warn!(event = "stepping_aside_undone", node = %broker, "a stall followed a broker's leaderships to other brokers, so the load causes it; the broker gets its leaderships back and keeps them");
         }
         restored = assessment.restored;
         if !restored.is_empty() {

@@ -126,19 +126,25 @@ impl Forwarded {
             _ if !node.wait_for_acls(&self.principal).await => {
                 return Err("the node has not loaded the ACLs yet".to_owned());
             }
-            ConsoleRequest::Traffic => reports::of_cluster(node, caller, reports::traffic),
-            ConsoleRequest::Clients => reports::of_cluster(node, caller, reports::clients),
+            ConsoleRequest::Traffic => {
+                reports::with_cluster_describe(node, caller, reports::traffic)
+            }
+            ConsoleRequest::Clients => {
+                reports::with_cluster_describe(node, caller, reports::clients)
+            }
             ConsoleRequest::Denials => reports::denials(node, caller),
             ConsoleRequest::Followers => reports::followers(node, caller),
             ConsoleRequest::TrafficHistory => {
-                reports::of_cluster(node, caller, reports::traffic_history)
+                reports::with_cluster_describe(node, caller, reports::traffic_history)
             }
             ConsoleRequest::GroupHistory(group) => reports::group_history(node, caller, group),
             ConsoleRequest::ClientInstances => {
-                reports::of_cluster(node, caller, reports::client_instances)
+                reports::with_cluster_describe(node, caller, reports::client_instances)
             }
             ConsoleRequest::ClientMetrics(id) => {
-                reports::of_cluster(node, caller, |node| reports::client_metrics(node, *id))
+                reports::with_cluster_describe(node, caller, |node| {
+                    reports::client_metrics(node, *id)
+                })
             }
             ConsoleRequest::TopicTraffic(topic) => {
                 reports::topic_traffic(node, caller, topic.as_deref())
@@ -288,7 +294,10 @@ mod tests {
     #[test]
     fn a_stored_request_of_version_0_is_read() {
         let stored = Bytes::from_static(b"\0\0\0\0\x06User:a\0\0\0\x0910.0.0.1:7\0rest");
-        assert!(Forwarded::decode(&stored).is_err(), "its address is cut");
+        assert!(
+            Forwarded::decode(&stored).is_err(),
+            "the address is truncated"
+        );
         let stored = Bytes::from_static(b"\0\0\0\0\x06User:a\0\0\0\x0a10.0.0.1:7\0rest");
         let mut request = Forwarded {
             principal: Principal::user("a"),

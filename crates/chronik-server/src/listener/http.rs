@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn readyz_says_how_far_a_recovery_is() {
+    async fn readyz_reports_the_progress_of_a_recovery() {
         let pages = Pages {
             health: Health::new(),
             recovery: Arc::default(),

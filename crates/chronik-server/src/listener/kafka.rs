@@ -326,7 +326,7 @@ impl Connection {
                 }
                 continue;
             }
-            let may_read = self.held.is_none() && self.pending.has_room();
+            let may_read = self.held.is_none() && self.pending.has_capacity();
             match self.next_event(may_read).await {
                 Event::Answer(answer) => {
                     if let Err(end) = self.answer(answer, false).await {

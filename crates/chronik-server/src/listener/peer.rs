@@ -24,7 +24,7 @@ use chronik_types::{BrokerEpoch, ClusterId};
 use tokio::io::BufReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
-use self::admission::Standing;
+use self::admission::Admission;
 use super::{forwarded, sessions};
 use crate::broker::{log_tails, node_reports};
 use crate::metadata::broker_sessions::BrokerSessions;
@@ -36,7 +36,9 @@ use crate::metadata::lost_voters;
 use crate::metadata::membership::{self, Join};
 use crate::metadata::quorum;
 use crate::metadata::recovery::Recovery;
-use crate::peer::connection_limits::{Nodes, UnauthenticatedConnections, UnauthenticatedSlot};
+use crate::peer::connection_limits::{
+    NodeConnections, UnauthenticatedConnections, UnauthenticatedSlot,
+};
 use crate::peer::frame::{self, Framing, Reply, Request};
 use crate::peer::handshake::{self, Accepted, HandshakeError};
 use crate::peer::repoll::repoll;
@@ -106,17 +108,17 @@ impl PeerContext {
             return None;
         }
         let (key, mut caller) = (PeerApiKey::from_code(request.key), *accepted);
-        let mut standing = Standing::of(self, &caller);
+        let mut verdict = Admission::of(self, &caller);
         // A member of an older version forwards the join request of any node, so the joining node is checked instead of
         // the caller.
-        if standing == Standing::Admitted && key == Some(PeerApiKey::Join) {
+        if verdict == Admission::Admitted && key == Some(PeerApiKey::Join) {
             caller.peer.member = Join::decode(&request.body).ok()?.member;
-            standing = Standing::of(self, &caller);
+            verdict = Admission::of(self, &caller);
         }
-        if standing.permits(key) {
+        if verdict.permits(key) {
             return None;
         }
-        if standing == Standing::Undecided {
+        if verdict == Admission::Undecided {
             return Some(Err(NOT_JOINED.to_owned()));
         }
         let member = caller.peer.member;
@@ -139,7 +141,7 @@ pub(crate) async fn accept(context: PeerContext, listener: TcpListener) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let (unauthenticated, nodes) = (
         UnauthenticatedConnections::default(),
-        Arc::<Nodes>::default(),
+        Arc::<NodeConnections>::default(),
     );
     let (_running, ended) = watch::channel(());
     let logged_refusals = Arc::<LogOnce<IpAddr>>::default();
@@ -188,7 +190,7 @@ async fn serve(
     socket: TcpStream,
     handshake_permits: (OwnedSemaphorePermit, UnauthenticatedSlot),
     permits: &Semaphore,
-    nodes: &Nodes,
+    nodes: &NodeConnections,
 ) -> Result<(), HandshakeError> {
     let _ = socket.set_nodelay(true);
     let (tls, secret) = (context.tls.as_deref(), &context.secret);
@@ -197,7 +199,7 @@ async fn serve(
     let accepted = handshake::welcome(&mut socket, me, &secret, &context.rng).await?;
     let Accepted { peer, channel, .. } = accepted;
     let shows_presence =
-        || !channel.is_probe() && Standing::of(context, &accepted) == Standing::Admitted;
+        || !channel.is_probe() && Admission::of(context, &accepted) == Admission::Admitted;
     drop(handshake_permits);
     let full = || HandshakeError::Refused("too many internal connections".to_owned());
     let _permit = permits.try_acquire().map_err(|_| full())?;
@@ -247,7 +249,7 @@ async fn write(
     mut outbox: mpsc::Receiver<Reply>,
 ) -> io::Result<()> {
     while let Some(response) = outbox.recv().await {
-        framing.write_answer(&mut writer, &response).await?;
+        framing.write_response(&mut writer, &response).await?;
     }
     Ok(())
 }

@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_gone_has_no_session_until_his_next_life() {
+    fn a_broker_that_is_gone_has_no_session_until_its_next_broker_epoch() {
         let (sessions, image) = (sessions(), two_brokers());
         sessions.gone(TWO, BROKER_EPOCH, at(1));
         assert_eq!(sessions.expired(&image, at(1)).0, [(TWO, BROKER_EPOCH)]);
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn the_controller_before_is_silent_since_it_was_last_heard() {
+    fn the_previous_controllers_session_counts_from_its_last_raft_heartbeat() {
         let (sessions, image) = (sessions(), two_brokers());
         sessions.begin(&image, Some((ONE, at(20))), at(22));
         assert_eq!(sessions.expired(&image, at(22)), (vec![], Some(at(29))));
@@ -325,7 +325,7 @@ mod tests {
         assert_eq!(
             expired,
             [(ONE, BROKER_EPOCH)],
-            "the other has a whole session"
+            "broker 2 has a full session"
         );
         // After a slow election the previous controller has two fifths of a session left, and after a pause of this
         // node it has a full session.
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leads_again_remembers_what_it_heard_since() {
+    fn a_reelected_controller_keeps_the_more_recent_heartbeat() {
         let (sessions, image) = (sessions(), two_brokers());
         sessions.begin(&image, Some((ONE, at(20))), at(21));
         sessions.heard(ONE, BROKER_EPOCH, at(23));
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_pause_of_our_own_nobody_is_fenced() {
+    fn no_broker_is_fenced_after_the_controller_was_paused() {
         let (sessions, image) = (sessions(), two_brokers());
         sessions.expired(&image, at(1));
         assert_eq!(sessions.expired(&image, at(60)), (vec![], Some(at(69))));
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn no_pause_ends_a_session_and_silence_does_however_short_it_is() {
+    fn for_any_timeout_missed_heartbeats_end_a_session_but_a_controller_pause_does_not() {
         let image = two_brokers();
         for timeout in [1, 2, 9, 60].map(Duration::from_secs) {
             let (heard, heartbeats) = (at(100), timeout / 3);
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_that_comes_late_is_no_pause() {
+    fn a_late_session_check_does_not_count_as_a_pause() {
         let (sessions, image) = (sessions(), two_brokers());
         sessions.expired(&image, at(1));
         // A slow decision delays the next check, while heartbeats keep arriving.

@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn configurations_are_told_by_name_alone() {
+    fn configurations_are_logged_by_name_only() {
         let set = |value: &str| AlterConfigOp::Set(Some(value.to_owned()));
         let request = ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
             resources: vec![ConfigAlteration {
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_that_change_are_told_once_with_their_topics() {
+    fn a_reassignment_is_logged_once_with_its_topics() {
         let partition = |id, result: ItemResult<()>| (PartitionId::new(id), result);
         let refused = || Err(ApiError::bare(ErrorCode::InvalidReplicaAssignment));
         let results = vec![
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_names_is_cut() {
+    fn a_long_list_of_names_is_truncated() {
         let long = "x".repeat(NAMES_BYTES);
         assert_eq!(names(&["a", "b"]), "a,b");
         assert_eq!(

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_clock_is_trusted_only_if_the_median_is_close_whatever_silent_voters_would_say() {
+    async fn a_clock_is_trusted_only_if_the_median_is_close_for_any_time_of_the_silent_voters() {
         let cases: [(usize, &[Option<i64>], bool); 10] = [
             (1, &[None], true),
             (3, &[None], false),

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_come_back_as_they_were() {
+    fn responses_round_trip() {
         let answers: [Answer; 5] = [
             Ok((LogIndex::new(7), ControllerResponse::CreateCluster(Ok(())))),
             Err(ControllerError::NotController { leader: None }),

@@ -172,7 +172,9 @@ impl Runtime {
             }
             let leader = leadership.leader.map(|member| member.node_id);
             if leader.is_some() {
-                self.queued.drain(..).for_each(|it| refuse(it, leader));
+                self.queued
+                    .drain(..)
+                    .for_each(|submission| refuse(submission, leader));
             }
             tokio::select! {
                 changed = self.leadership.changed() => changed.ok()?,
@@ -494,7 +496,9 @@ impl Runtime {
                 } else {
                     tracing::warn!(event = "decision_rejected", term, %error, "the outcome of a metadata change is unknown");
                 }
-                decided.into_iter().for_each(|(it, _)| refuse(it, None));
+                decided
+                    .into_iter()
+                    .for_each(|(submission, _)| refuse(submission, None));
                 Err(TermEnded)
             }
         }
@@ -561,7 +565,10 @@ mod tests {
     const ID: Uuid = Uuid::from_bytes([1; 16]);
 
     async fn ask(queue: &ControllerQueue, request: ControllerRequest) -> ControllerResponse {
-        submit(queue, request, None).await.expect("it leads").1
+        submit(queue, request, None)
+            .await
+            .expect("this node is the controller")
+            .1
     }
 
     fn status(broker_epoch: BrokerEpoch, status: WantedStatus) -> ControllerRequest {
@@ -573,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_stops_or_hands_over_alarms_nobody() {
+    fn a_shutdown_or_handover_of_the_leader_is_not_logged_as_a_warning() {
         assert!(is_handed_over(&ProposeError::Stopped));
         assert!(is_handed_over(&ProposeError::NotLeader { leader: None }));
         assert!(!is_handed_over(&ProposeError::Stalled { step: "commit" }));
@@ -581,7 +588,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_broker_that_was_gone_and_asks_to_be_unfenced_stays_so() {
+    async fn a_broker_that_is_unfenced_after_its_session_ended_is_not_fenced_again() {
         let dir = tempfile::tempdir().unwrap();
         let env = Env {
             disk: Arc::new(RealDisk::new()),
@@ -631,7 +638,7 @@ mod tests {
         };
         let registered = ask(&queue, ControllerRequest::RegisterBroker(register)).await;
         let ControllerResponse::RegisterBroker(Ok(broker_epoch)) = registered else {
-            panic!("another answer: {registered:?}")
+            panic!("unexpected response: {registered:?}")
         };
         ask(&queue, status(broker_epoch, WantedStatus::Unfenced)).await;
         let mut image = raft.image();

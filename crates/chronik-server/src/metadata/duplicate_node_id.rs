@@ -32,7 +32,7 @@ impl Duplicate {
     /// lasted too long.
     pub(crate) async fn note(&mut self, is_refused: bool) {
         let now = self.env.clock.now();
-        if self.is_over(is_refused, now) {
+        if self.has_timed_out(is_refused, now) {
             let reason = format!(
                 "duplicate node.id: another process with a different data directory has held this id for {:?}; give this node a different node.id, or stop the other process and restart this one",
                 self.max
@@ -41,7 +41,7 @@ impl Duplicate {
         }
     }
 
-    fn is_over(&mut self, is_refused: bool, now: Instant) -> bool {
+    fn has_timed_out(&mut self, is_refused: bool, now: Instant) -> bool {
         if !is_refused {
             self.since = None;
             return false;
@@ -62,16 +62,16 @@ mod tests {
     use crate::testing::env;
 
     #[test]
-    fn refusals_count_as_long_as_nothing_else_is_heard() {
+    fn the_timeout_restarts_after_any_outcome_other_than_a_refusal() {
         let mut duplicate = Duplicate::new(env(), Duration::from_secs(60));
-        let mut is_over = |is_refused, second: u64| {
-            duplicate.is_over(is_refused, Instant::from_nanos(second * 1_000_000_000))
+        let mut has_timed_out = |is_refused, second: u64| {
+            duplicate.has_timed_out(is_refused, Instant::from_nanos(second * 1_000_000_000))
         };
-        assert!(!is_over(true, 10));
-        assert!(!is_over(true, 69));
-        assert!(!is_over(false, 70), "the cluster was not there");
-        assert!(!is_over(true, 71));
-        assert!(!is_over(true, 130));
-        assert!(is_over(true, 131));
+        assert!(!has_timed_out(true, 10));
+        assert!(!has_timed_out(true, 69));
+        assert!(!has_timed_out(false, 70), "the cluster was unreachable");
+        assert!(!has_timed_out(true, 71));
+        assert!(!has_timed_out(true, 130));
+        assert!(has_timed_out(true, 131));
     }
 }

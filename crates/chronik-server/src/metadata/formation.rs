@@ -46,7 +46,7 @@ use messages::{Form, Introduction};
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 /// How long another voter may take to respond.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_MAX: Duration = Duration::from_secs(2);
 /// How long a cluster may take to make this node a member.
 const JOIN_MAX: Duration = Duration::from_secs(10);
 /// How long a majority that may form a cluster waits for the other voters, which may be starting too.
@@ -73,7 +73,7 @@ impl Waiting {
 }
 
 /// The inputs of cluster formation, from a node's settings and its data directory.
-pub(crate) struct Part {
+pub(crate) struct FormationSettings {
     /// The initial voters. A node that is not among them does not form a cluster.
     pub(crate) voters: Vec<Voter>,
     /// Addresses of nodes of an existing cluster. If there are any, this node does not form a cluster itself.
@@ -121,14 +121,14 @@ impl Formation {
         data_dir: Arc<DataDir>,
         raft: RaftNode,
         peers: Arc<Peers>,
-        part: Part,
+        settings: FormationSettings,
     ) -> Self {
-        let mut voters = part.voters;
+        let mut voters = settings.voters;
         voters.sort();
         let me = raft.member().node_id;
         let is_listed = voters.iter().any(|v| v.node_id == me);
-        let forms = is_listed && part.join.is_empty();
-        let of_cluster = part.join.into_iter().map(|address| Voter {
+        let forms = is_listed && settings.join.is_empty();
+        let of_cluster = settings.join.into_iter().map(|address| Voter {
             node_id: ANY_NODE,
             address,
         });
@@ -146,11 +146,11 @@ impl Formation {
             peers,
             voters: voters.into(),
             others: others.into(),
-            with_majority: part.with_majority,
-            address: part.address,
-            has_partitions: part.has_partitions,
-            broker_epoch: part.broker_epoch,
-            duplicate_max: part.duplicate_max,
+            with_majority: settings.with_majority,
+            address: settings.address,
+            has_partitions: settings.has_partitions,
+            broker_epoch: settings.broker_epoch,
+            duplicate_max: settings.duplicate_max,
             has_begun: Arc::default(),
         }
     }
@@ -159,14 +159,14 @@ impl Formation {
     pub(crate) async fn run(self) {
         let mut duplicate = Duplicate::new(self.env.clone(), self.duplicate_max);
         self.form(&mut duplicate).await;
-        self.stay(&mut duplicate).await;
+        self.maintain_membership(&mut duplicate).await;
     }
 
     /// Sends a new join request whenever this node has no contact with a leader, because its directory may have been
     /// replaced or its address may have changed. This is also how a paused process learns that another process has
     /// replaced it, since later controllers do not contact it.
-    async fn stay(&self, duplicate: &mut Duplicate) {
-        let (clock, mut told) = (&self.env.clock, String::new());
+    async fn maintain_membership(&self, duplicate: &mut Duplicate) {
+        let (clock, mut last_logged) = (&self.env.clock, String::new());
         loop {
             let then = clock.now() + LEADER_CONTACT_TIMEOUT;
             clock.sleep_until(then).await;
@@ -176,18 +176,18 @@ impl Formation {
             if has_slept || others.is_empty() || self.raft.metrics().is_led(LEADER_CONTACT_TIMEOUT)
             {
                 duplicate.note(false).await;
-                told.clear();
+                last_logged.clear();
                 continue;
             }
-            let waiting = self.ask_again(&others).await;
+            let waiting = self.request_rejoin(&others).await;
             duplicate.note(waiting.is_duplicate()).await;
             let why = self.explain(waiting);
-            if told != why {
+            if last_logged != why {
                 tracing::warn!(
                     event = "no_leader",
                     "no contact with the leader of the metadata quorum: {why}"
                 );
-                told = why;
+                last_logged = why;
             }
         }
     }
@@ -209,7 +209,7 @@ impl Formation {
     }
 
     /// Sends a join request to each reachable node that has a metadata log, and returns the outcome.
-    async fn ask_again(&self, others: &[Voter]) -> Waiting {
+    async fn request_rejoin(&self, others: &[Voter]) -> Waiting {
         let (known, _) = self.introduce(others).await;
         let mut why = match known.is_empty() {
             true => "no other node is reachable",
@@ -217,7 +217,7 @@ impl Formation {
         }
         .to_owned();
         for (voter, other) in known.iter().filter(|(_, other)| other.has_state) {
-            why = match self.follow(voter, other).await {
+            why = match self.join_existing(voter, other).await {
                 // This response comes from the leader, so it is final. Another voter may be unable to reach the leader.
                 duplicate @ Waiting::Duplicate(_) => return duplicate,
                 Waiting::Refused(why) => why,
@@ -231,21 +231,21 @@ impl Formation {
 
     /// Tries to form or join a cluster until this node's metadata log is not empty.
     async fn form(&self, duplicate: &mut Duplicate) {
-        let (mut pause, mut told, mut gathered) = (RETRY_MIN, String::new(), None);
+        let (mut pause, mut last_logged, mut gathered) = (RETRY_MIN, String::new(), None);
         while !self.has_state() {
             let Err(waiting) = self.attempt(&mut gathered).await else {
                 return;
             };
             duplicate.note(waiting.is_duplicate()).await;
             let why = self.explain(waiting);
-            if told != why {
+            if last_logged != why {
                 let is_in_one = self.data_dir.cluster_id().borrow().is_some();
                 let state = match is_in_one {
                     true => "waiting for the cluster's metadata",
                     false => "waiting to form or join a cluster",
                 };
                 tracing::info!(event = "forming", "{state}: {why}");
-                told = why;
+                last_logged = why;
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY_MAX);
@@ -260,8 +260,8 @@ impl Formation {
                 list(&nodes)
             ),
             Waiting::For(nodes) => {
-                let there = self.voters.len().saturating_sub(nodes.len());
-                let without = match (there > self.voters.len() / 2, self.with_majority) {
+                let reachable = self.voters.len().saturating_sub(nodes.len());
+                let without = match (reachable > self.voters.len() / 2, self.with_majority) {
                     (true, false) => {
                         "; to form the cluster without them, start the others with --form-with-majority"
                             .to_owned()
@@ -306,9 +306,9 @@ impl Formation {
         let before = self.data_dir.membership().await;
         let (known, missing) = self.introduce(&self.others).await;
         if let Some((voter, formed)) = known.iter().find(|(_, other)| other.has_state) {
-            return Err(self.follow(voter, formed).await);
+            return Err(self.join_existing(voter, formed).await);
         }
-        self.let_go(before, &known).await;
+        self.drop_abandoned_proposal(before, &known).await;
         if self.voters.is_empty() {
             let none = "the nodes given with --join have not formed a cluster yet";
             return Err(match missing.is_empty() {
@@ -324,15 +324,15 @@ impl Formation {
                 list(&self.voters)
             )));
         }
-        let (there, now) = (known.len() + 1, self.env.clock.now());
-        let since = match there >= self.needed() {
+        let (reachable, now) = (known.len() + 1, self.env.clock.now());
+        let since = match reachable >= self.needed() {
             true => *gathered.get_or_insert(now),
             false => {
                 *gathered = None;
                 now
             }
         };
-        if !self.are_enough(there, now.since(since)) {
+        if !self.are_enough(reachable, now.since(since)) {
             return Err(Waiting::For(missing));
         }
         // Form is sent only to voters with higher ids, because only those drop their own proposals for it.
@@ -340,13 +340,13 @@ impl Formation {
             return Err(Waiting::ForFirst(first.node_id));
         }
         let others = known.iter().map(|(_, other)| other.member);
-        let there: Vec<_> = others.chain([me]).collect();
+        let reachable: Vec<_> = others.chain([me]).collect();
         let form = Form {
             initiator: me,
             cluster_id: self.choose().await?,
-            members: first_voters(&self.voters, &there),
+            members: first_voters(&self.voters, &reachable),
         };
-        self.ask_to_form(&form, &known).await?;
+        self.propose_cluster(&form, &known).await?;
         self.begin(form.cluster_id).await?;
         let formed = self.raft.initialize(form.members).await;
         let formed = formed.map_err(|error| Waiting::Refused(error.to_string()))?;
@@ -367,14 +367,14 @@ impl Formation {
     }
 
     /// Whether `reachable` voters may form the cluster, after they have waited this long for the others.
-    fn are_enough(&self, there: usize, waited: Duration) -> bool {
-        there == self.voters.len() || (there >= self.needed() && waited >= ABSENT_MAX)
+    fn are_enough(&self, reachable: usize, waited: Duration) -> bool {
+        reachable == self.voters.len() || (reachable >= self.needed() && waited >= ABSENT_MAX)
     }
 
     /// Drops the accepted proposal if the directory that proposed it now belongs to another cluster or to none, because
     /// it will then never form that cluster. `before` is what this node had accepted when it sent its introductions.
     /// The responses do not apply to anything that it accepted later.
-    async fn let_go(&self, before: Membership, known: &[(&Voter, Introduction)]) {
+    async fn drop_abandoned_proposal(&self, before: Membership, known: &[(&Voter, Introduction)]) {
         let has_left = known.iter().any(|(_, other)| {
             before.initiator == Some(other.member) && other.cluster_id != before.cluster_id
         });
@@ -398,7 +398,7 @@ impl Formation {
             .collect();
         let (mut known, mut missing) = (Vec::new(), Vec::new());
         for (voter, answer) in asked {
-            let answer = tokio::time::timeout(ANSWER_MAX, answer).await;
+            let answer = tokio::time::timeout(RESPONSE_MAX, answer).await;
             if answer.is_err() {
                 // An introduction needs no decision and no disk access, so a timeout means that the connection is dead,
                 // even if TCP has not noticed.
@@ -421,7 +421,7 @@ impl Formation {
 
     /// Joins an existing cluster: this empty directory adopts the cluster id and requests membership. A directory that
     /// took part in the formation is already a member.
-    async fn follow(&self, voter: &Voter, formed: &Introduction) -> Waiting {
+    async fn join_existing(&self, voter: &Voter, formed: &Introduction) -> Waiting {
         let Some(cluster_id) = formed.cluster_id else {
             return Waiting::ForLog;
         };
@@ -429,7 +429,7 @@ impl Formation {
             cluster_id: Some(cluster_id),
             initiator: Some(formed.member),
         };
-        let may = |was: Membership| was.cluster_id.is_none() || self.is_only_chosen(was);
+        let may = |was: Membership| was.cluster_id.is_none() || self.is_only_proposed(was);
         let is_member = |was: Membership| was.cluster_id == Some(cluster_id);
         if let Err(why) = self.join(wanted, may).await
             && !is_member(self.data_dir.membership().await)
@@ -473,20 +473,20 @@ impl Formation {
     }
 
     /// Sends the proposal to the reachable voters. Succeeds if enough of them accept.
-    async fn ask_to_form(
+    async fn propose_cluster(
         &self,
         form: &Form,
-        there: &[(&Voter, Introduction)],
+        reachable: &[(&Voter, Introduction)],
     ) -> Result<(), Waiting> {
         let body = Bytes::from(form.encode());
-        let asked: Vec<_> = there
+        let asked: Vec<_> = reachable
             .iter()
             .map(|(voter, _)| (*voter, self.call(voter, PeerApiKey::Form, body.clone())))
             .collect();
         // This voter's own proposal counts as an acceptance.
         let (mut accepted, mut missed) = (1, None);
         for (voter, answer) in asked {
-            match tokio::time::timeout(ANSWER_MAX, answer).await {
+            match tokio::time::timeout(RESPONSE_MAX, answer).await {
                 Ok(Ok(_)) => accepted += 1,
                 Ok(Err(error)) => {
                     missed = Some(Waiting::Refused(format!("node {}: {error}", voter.node_id)));
@@ -515,7 +515,7 @@ impl Formation {
     /// Whether this directory has proposed a cluster itself but has not begun it. The first entry is durable before any
     /// other node receives it, so an empty log after a crash means that the cluster was not begun. The exception is a
     /// directory with partitions, which has lost its metadata log.
-    fn is_only_chosen(&self, was: Membership) -> bool {
+    fn is_only_proposed(&self, was: Membership) -> bool {
         was.initiator == Some(self.raft.member())
             && !self.has_begun.load(Ordering::SeqCst)
             && !self.has_state()
@@ -541,10 +541,10 @@ impl Formation {
             initiator: Some(form.initiator),
         };
         // This voter's own proposal, if it was never begun, is dropped for the proposal of a voter with a lower id.
-        let gives_way =
-            |was: Membership| form.initiator.node_id < me.node_id && self.is_only_chosen(was);
+        let is_superseded =
+            |was: Membership| form.initiator.node_id < me.node_id && self.is_only_proposed(was);
         let may =
-            |was: Membership| !self.has_state() && (was.cluster_id.is_none() || gives_way(was));
+            |was: Membership| !self.has_state() && (was.cluster_id.is_none() || is_superseded(was));
         self.join(wanted, may).await?;
         Ok(Bytes::new())
     }
@@ -583,13 +583,13 @@ impl Formation {
 
 /// The initial voters, which are all listed voters. An absent voter gets the zero directory id. The first directory
 /// that it joins with takes over its vote, as after a disk replacement.
-fn first_voters(listed: &[Voter], there: &[Member]) -> BTreeMap<Member, Address> {
+fn first_voters(listed: &[Voter], reachable: &[Member]) -> BTreeMap<Member, Address> {
     let voter = |voter: &Voter| {
         let absent = Member {
             node_id: voter.node_id,
             directory_id: DirectoryId::new(Uuid::ZERO),
         };
-        let member = there.iter().find(|m| m.node_id == voter.node_id);
+        let member = reachable.iter().find(|m| m.node_id == voter.node_id);
         let address = Address(voter.address.clone());
         (member.copied().unwrap_or(absent), address)
     };
@@ -597,7 +597,7 @@ fn first_voters(listed: &[Voter], there: &[Member]) -> BTreeMap<Member, Address>
 }
 
 /// Warns about settings that apply only to forming a cluster, if the directory already belongs to a cluster.
-pub(crate) fn warn_of_what_is_over(config: &NodeConfig, quorum: &QuorumState) {
+pub(crate) fn warn_of_obsolete_settings(config: &NodeConfig, quorum: &QuorumState) {
     let voters = quorum.members.iter().filter(|member| member.voter);
     let voters: Vec<_> = voters
         .map(|known| Voter {

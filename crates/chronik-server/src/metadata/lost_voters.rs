@@ -45,7 +45,7 @@ pub(crate) async fn refuse(mut socket: Stream, framing: Framing, member: Member)
     loop {
         let request = framing.read_request(&mut socket).await?;
         let reply = Reply::new(request.correlation, Err(LOST_VOTER.to_owned()));
-        framing.write_answer(&mut socket, &reply).await?;
+        framing.write_response(&mut socket, &reply).await?;
     }
 }
 

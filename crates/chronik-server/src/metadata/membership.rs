@@ -34,7 +34,7 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 /// A learner becomes a voter once it lacks at most this many entries. It receives the rest during the promotion.
 const BEHIND_MAX: u64 = 100;
 /// The pause between checks of a learner that is catching up, and after a failed change.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an unresponsive learner may stay unregistered before it counts as gone, which means that its node has
 /// another directory or was removed.
 const REGISTER_MAX: Duration = Duration::from_secs(60);
@@ -124,7 +124,7 @@ pub(crate) async fn answer_join(
         .leader
         .filter(|_| quorum.is_led(LEADER_CONTACT_TIMEOUT));
     let image = Arc::clone(&raft.image().borrow());
-    let is_over = |broker_epoch| is_replaced(&image, join.member.node_id, broker_epoch);
+    let is_stale = |broker_epoch| is_replaced(&image, join.member.node_id, broker_epoch);
     let is_member = quorum.members.iter().any(|m| m.member == join.member);
     if image.is_removed(join.member.node_id, join.member.directory_id) && leadership.is_local {
         return Ok(Joined::Replaced.encode());
@@ -132,7 +132,7 @@ pub(crate) async fn answer_join(
     let Some(leader) = leader.filter(|_| leadership.is_local || !join.is_forwarded) else {
         // The new address is recorded even without a leader, because voters whose addresses changed together cannot
         // elect one until they reach each other.
-        if is_member && !join.broker_epoch.is_some_and(is_over) {
+        if is_member && !join.broker_epoch.is_some_and(is_stale) {
             peers.note_address(join.member, join.address);
         }
         return Err(
@@ -140,7 +140,7 @@ pub(crate) async fn answer_join(
         );
     };
     if leadership.is_local {
-        if join.broker_epoch.is_some_and(is_over) {
+        if join.broker_epoch.is_some_and(is_stale) {
             return Ok(Joined::Replaced.encode());
         }
         if let Some(why) = is_taken(&image, &join.member) {
@@ -218,16 +218,16 @@ fn next_change(
     let is_replaced = |member: &Member| is_other(member, directory);
     let members = || quorum.members.iter();
     for old in members().filter(|m| m.voter && is_replaced(&m.member)) {
-        let heir = members().find(|new| {
+        let candidate = members().find(|new| {
             new.member.node_id == old.member.node_id && !new.voter && !is_replaced(&new.member)
         });
-        let Some(heir) = heir else { continue };
+        let Some(candidate) = candidate else { continue };
         let last = quorum.last_log.map_or(0, |index| index.get());
-        if heir.matched.map_or(0, |index| index.get()) + BEHIND_MAX < last {
+        if candidate.matched.map_or(0, |index| index.get()) + BEHIND_MAX < last {
             return Some(Change::NotYet);
         }
         let others = members().filter(|m| m.voter && m.member != old.member);
-        let voters = others.map(|m| m.member).chain([heir.member]);
+        let voters = others.map(|m| m.member).chain([candidate.member]);
         return Some(Change::Voters(voters.collect_btree()));
     }
     let is_here = |member: &Member| directory(member.node_id) == Some(member.directory_id);
@@ -288,11 +288,11 @@ pub(crate) async fn run(
         if let Some(change) = change.flatten() {
             let is_broker =
                 |member: &Member| directory(member.node_id) == Some(member.directory_id);
-            if let Err(error) = carry_out(&raft, &change, is_broker).await {
+            if let Err(error) = apply_change(&raft, &change, is_broker).await {
                 tracing::warn!(event = "members_not_changed", %error, "cannot change the members of the metadata quorum; retrying");
             }
             if matches!(change, Change::NotYet | Change::HandOver(_)) {
-                clock.sleep_until(clock.now() + AGAIN).await;
+                clock.sleep_until(clock.now() + RETRY_INTERVAL).await;
             }
             continue;
         }
@@ -313,7 +313,7 @@ pub(crate) async fn run(
 }
 
 /// Applies a change. A member that loses its vote stays a learner if `is_broker` holds for it.
-async fn carry_out(
+async fn apply_change(
     raft: &RaftNode,
     change: &Change,
     is_broker: impl Fn(&Member) -> bool,
@@ -336,7 +336,7 @@ async fn carry_out(
                 raft.remove_learner(*member).await?;
                 tracing::info!(event = "member_forgotten", %member, "removed a replaced or unregistered member from the metadata quorum");
             }
-            Change::HandOver(heir) => raft.transfer_leadership(*heir).await,
+            Change::HandOver(candidate) => raft.transfer_leadership(*candidate).await,
             Change::NotYet => {}
         }
         Ok(())
@@ -344,7 +344,7 @@ async fn carry_out(
     match tokio::time::timeout(CHANGE_MAX, changed).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(error)) => {
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             Err(error)
         }
         // After a timeout, the next check finds out how far the change got.
@@ -446,7 +446,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn who_wants_to_belong_hears_what_he_was_answered() {
+    fn join_responses_round_trip() {
         let duplicate = Joined::Duplicate("node 3 runs".to_owned());
         for joined in [Joined::Member, Joined::Replaced, duplicate] {
             assert_eq!(Joined::decode(&joined.encode()), joined);
@@ -460,8 +460,8 @@ pub(crate) mod tests {
             is_replaced(&image, NodeId::new(node), BrokerEpoch::new(broker_epoch))
         };
         assert!(of(1, 1));
-        assert!(!of(1, 2), "that is its own life");
-        assert!(!of(3, 1), "nobody has");
+        assert!(!of(1, 2), "this is its current broker epoch");
+        assert!(!of(3, 1), "node 3 is not registered");
     }
 
     #[test]

@@ -130,12 +130,12 @@ impl QuorumClient {
 
     /// The state according to the leader; `None` if no leader responds within [`DESCRIBE_TIMEOUT`].
     pub(crate) async fn describe(&self) -> Option<Quorum> {
-        tokio::time::timeout(DESCRIBE_TIMEOUT, self.ask_leader())
+        tokio::time::timeout(DESCRIBE_TIMEOUT, self.describe_with_retries())
             .await
             .ok()?
     }
 
-    async fn ask_leader(&self) -> Option<Quorum> {
+    async fn describe_with_retries(&self) -> Option<Quorum> {
         let mut leadership = self.raft.leadership();
         loop {
             leadership.mark_unchanged();
@@ -147,7 +147,7 @@ impl QuorumClient {
                 && leader != self.raft.member()
             {
                 tokio::select! {
-                    reported = self.ask(leader, &state) => if reported.is_some() {
+                    reported = self.request_from_leader(leader, &state) => if reported.is_some() {
                         return reported;
                     },
                     // A leader whose machine is down never responds.
@@ -162,7 +162,7 @@ impl QuorumClient {
         }
     }
 
-    async fn ask(&self, leader: Member, state: &QuorumState) -> Option<Quorum> {
+    async fn request_from_leader(&self, leader: Member, state: &QuorumState) -> Option<Quorum> {
         let known = state.members.iter().find(|known| known.member == leader)?;
         let address = address_of(known, &self.peers);
         let (channel, key) = (Channel::Control, PeerApiKey::DescribeQuorum);
@@ -181,14 +181,15 @@ impl QuorumClient {
     /// leader or the request fails.
     pub(crate) async fn last_committed(&self) -> Option<LogIndex> {
         let state = self.raft.metrics();
-        let quorum =
-            match local_quorum(&state, &self.peers).filter(|_| knows_what_is_committed(&state)) {
-                Some(own) => own,
-                None => {
-                    let other = live_remote_leader(&state, self.raft.member())?;
-                    self.ask(other, &state).await?
-                }
-            };
+        let quorum = match local_quorum(&state, &self.peers)
+            .filter(|_| has_current_high_watermark(&state))
+        {
+            Some(own) => own,
+            None => {
+                let other = live_remote_leader(&state, self.raft.member())?;
+                self.request_from_leader(other, &state).await?
+            }
+        };
         quorum.high_watermark.checked_sub(1).map(LogIndex::new)
     }
 
@@ -254,7 +255,7 @@ impl QuorumClient {
 /// Handles another node's request for the quorum state. Fails unless this node is the leader.
 pub(crate) fn answer(raft: &RaftNode, peers: &Peers) -> Result<Bytes, String> {
     let state = raft.metrics();
-    let quorum = local_quorum(&state, peers).filter(|_| knows_what_is_committed(&state));
+    let quorum = local_quorum(&state, peers).filter(|_| has_current_high_watermark(&state));
     quorum
         .map(|quorum| encode(&quorum))
         .ok_or_else(|| "this node is not the leader of the metadata quorum".to_owned())
@@ -262,7 +263,7 @@ pub(crate) fn answer(raft: &RaftNode, peers: &Peers) -> Result<Bytes, String> {
 
 /// Whether this node leads and has committed an entry in its term. Until then, a new leader's high watermark can be
 /// below its predecessor's, which would make a stale image look current.
-fn knows_what_is_committed(state: &QuorumState) -> bool {
+fn has_current_high_watermark(state: &QuorumState) -> bool {
     is_led_here(state) && state.has_committed_in_term
 }
 
@@ -386,15 +387,15 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_does_not_say_what_is_committed_before_its_first_entry_is() {
+    fn a_new_leader_reports_no_high_watermark_until_it_has_committed_in_its_term() {
         let mut state = state(Some(member(1)), Some(Duration::ZERO));
-        assert!(is_led_here(&state) && !knows_what_is_committed(&state));
+        assert!(is_led_here(&state) && !has_current_high_watermark(&state));
         state.has_committed_in_term = true;
-        assert!(knows_what_is_committed(&state));
+        assert!(has_current_high_watermark(&state));
     }
 
     #[test]
-    fn a_leader_that_has_fallen_silent_is_not_asked_what_is_committed() {
+    fn only_a_remote_leader_with_recent_contact_is_queried() {
         let asked =
             |leader, contact_ago| live_remote_leader(&state(leader, contact_ago), member(1));
         let (just_now, two) = (Some(Duration::ZERO), Some(member(2)));
@@ -406,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_leader_tells_comes_back_as_it_was() {
+    fn the_quorum_state_round_trips() {
         let replica = |id, log_end: Option<u64>| QuorumReplica {
             member: member(id),
             address: format!("h{id}:1"),
@@ -427,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_says_how_old_it_is() {
+    fn the_image_age_is_shown_as_text_and_as_metrics() {
         let mut age = ImageAge {
             end: 8,
             high_watermark: 8,
@@ -445,13 +446,13 @@ mod tests {
         let metrics = scraped(|scrape| age.add_metrics(scrape));
         assert!(metrics.contains("\nchronik_metadata_behind 3\n"));
         assert!(metrics.contains("\nchronik_metadata_contact_milliseconds 1500\n"));
-        let unborn = ImageAge {
+        let empty = ImageAge {
             end: 0,
             high_watermark: 0,
             contact_ago: None,
         };
         let text = "metadata index none, no contact with the controller yet";
-        assert_eq!(unborn.to_string(), text);
-        assert!(!scraped(|scrape| unborn.add_metrics(scrape)).contains("contact"));
+        assert_eq!(empty.to_string(), text);
+        assert!(!scraped(|scrape| empty.add_metrics(scrape)).contains("contact"));
     }
 }

@@ -18,12 +18,12 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Lets requests share one wait until this node has applied all committed metadata.
 pub(crate) struct ReadBarrier {
     clock: Clock,
-    last: Mutex<Last>,
+    last: Mutex<LastBarrier>,
 }
 
 /// The result of the last barrier.
 #[derive(Clone, Copy, Debug, Default)]
-struct Last {
+struct LastBarrier {
     /// A request that arrived before this instant does not wait, because the last barrier either covers it or has just
     /// timed out.
     done: Instant,
@@ -46,7 +46,7 @@ impl ReadBarrier {
         if arrived >= last.done {
             let began = self.clock.now();
             let ended = tokio::time::timeout(TIME_MAX, wait_for_read_barrier).await;
-            *last = Last {
+            *last = LastBarrier {
                 done: match ended {
                     Ok(_) => began,
                     Err(_) => self.clock.now() + PAUSE,
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn all_who_come_while_one_catches_up_do_so_together() {
+    async fn requests_that_arrive_during_a_barrier_share_the_next_one() {
         let wait_for_read_barrier = Arc::new(ReadBarrier::new(Clock::real()));
         let times = Arc::new(AtomicUsize::new(0));
         let mut requests = JoinSet::new();
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_one_has_waited_in_vain_nobody_does_for_a_while() {
+    async fn requests_skip_the_barrier_for_a_while_after_a_timeout() {
         let clock = Clock::real();
         let wait_for_read_barrier = ReadBarrier::new(clock.clone());
         assert!(!wait_for_read_barrier.join(std::future::pending()).await);

@@ -16,7 +16,7 @@ use super::quorum::LEADER_CONTACT_TIMEOUT;
 
 /// A problem that makes a node a worse controller, in ascending order of severity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Handicap {
+enum HealthPenalty {
     None,
     /// The node cannot reach another running node, which it would fence as the controller.
     FailedLink,
@@ -74,8 +74,8 @@ impl Successors {
         let image = Arc::clone(&self.raft.image().borrow());
         let best = self.best(|voter| !image.node_intent(voter.member.node_id).maintenance)?;
         let assessment = self.assessment.borrow();
-        let is_healthier =
-            handicap(&assessment, best.node_id) < handicap(&assessment, self.raft.member().node_id);
+        let is_healthier = health_penalty(&assessment, best.node_id)
+            < health_penalty(&assessment, self.raft.member().node_id);
         is_healthier.then_some(best)
     }
 }
@@ -86,7 +86,7 @@ fn responds(voter: &MemberProgress) -> bool {
         .is_some_and(|ago| ago < LEADER_CONTACT_TIMEOUT)
 }
 
-fn handicap(assessment: &Assessment, node: NodeId) -> Handicap {
+fn health_penalty(assessment: &Assessment, node: NodeId) -> HealthPenalty {
     let aside = assessment.aside.get(&node).copied().unwrap_or_default();
     match assessment
         .disk_faults
@@ -94,11 +94,11 @@ fn handicap(assessment: &Assessment, node: NodeId) -> Handicap {
         .copied()
         .or(aside.disk_fault)
     {
-        Some(fault) if !fault.is_slowness() => Handicap::FailedDisk,
-        _ if aside.cause.is_some() => Handicap::Aside,
-        Some(_) => Handicap::SlowDisk,
-        None if assessment.partly_reachable.contains(&node) => Handicap::FailedLink,
-        None => Handicap::None,
+        Some(fault) if !fault.is_slowness() => HealthPenalty::FailedDisk,
+        _ if aside.cause.is_some() => HealthPenalty::Aside,
+        Some(_) => HealthPenalty::SlowDisk,
+        None if assessment.partly_reachable.contains(&node) => HealthPenalty::FailedLink,
+        None => HealthPenalty::None,
     }
 }
 
@@ -134,7 +134,7 @@ fn choose(
     let best = candidates.min_by_key(|voter| {
         let node = voter.member.node_id;
         (
-            handicap(assessment, node),
+            health_penalty(assessment, node),
             !image
                 .broker(node)
                 .is_some_and(|broker| broker.is_active() && broker.is_healthy()),

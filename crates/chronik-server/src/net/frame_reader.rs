@@ -257,8 +257,8 @@ impl FrameReader {
     }
 
     async fn fill_head(&mut self) -> Result<(), ReadEnd> {
-        let mut room = &mut self.head[self.head_filled..];
-        let read = self.socket.read(&mut room);
+        let mut unfilled = &mut self.head[self.head_filled..];
+        let read = self.socket.read(&mut unfilled);
         if self.head_filled > 0 {
             self.head_filled +=
                 read_with_timeout(read, &self.clock, self.pace, &self.connections, None).await?;
@@ -286,8 +286,8 @@ impl FrameReader {
             // free no memory.
             let memory = (body.reservation.held() > 0).then(|| self.budget.sender_pressure());
             let left = body.capacity - body.bytes.len();
-            let mut room = (&mut body.bytes).limit(left);
-            let read = self.socket.read(&mut room);
+            let mut unfilled = (&mut body.bytes).limit(left);
+            let read = self.socket.read(&mut unfilled);
             let count =
                 read_with_timeout(read, &self.clock, self.pace, &self.connections, memory).await?;
             if count < left {
@@ -359,7 +359,7 @@ async fn read_with_timeout(
     let given_up = async {
         clock.sleep_until(pace.deadline()).await;
         // The future is boxed so that it does not enlarge the task of every connection.
-        let pressed = Box::pin(async {
+        let pressure_or_timeout = Box::pin(async {
             tokio::select! {
                 biased;
                 () = connections.until_on() => ReadEnd::TooSlow,
@@ -367,7 +367,7 @@ async fn read_with_timeout(
                 () = tokio::time::sleep(PROGRESS_TIMEOUT) => ReadEnd::Stalled,
             }
         });
-        pressed.await
+        pressure_or_timeout.await
     };
     tokio::select! {
         biased;

@@ -41,8 +41,8 @@ pub(super) enum Sent {
 impl Reply {
     pub(crate) fn len(&self) -> usize {
         let regions = self.regions.iter();
-        let behind = regions.map(|(region, rope)| region.len() + rope.len());
-        self.rope.len() + behind.sum::<usize>()
+        let following = regions.map(|(region, rope)| region.len() + rope.len());
+        self.rope.len() + following.sum::<usize>()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -142,9 +142,11 @@ impl Reply {
             return Ok(self.rope.into_bytes());
         }
         task::blocking(move || {
-            for (mut region, behind) in self.regions {
+            for (mut region, following) in self.regions {
                 self.rope.push(region.read(region.len())?);
-                behind.into_iter().for_each(|chunk| self.rope.push(chunk));
+                following
+                    .into_iter()
+                    .for_each(|chunk| self.rope.push(chunk));
             }
             Ok(self.rope.into_bytes())
         })
@@ -167,14 +169,16 @@ impl Reply {
     }
 
     fn advance_region(&mut self, bytes: usize) {
-        let Some((mut region, behind)) = self.regions.pop_front() else {
+        let Some((mut region, following)) = self.regions.pop_front() else {
             return;
         };
         region.advance(bytes);
         if region.is_empty() {
-            behind.into_iter().for_each(|chunk| self.rope.push(chunk));
+            following
+                .into_iter()
+                .for_each(|chunk| self.rope.push(chunk));
         } else {
-            self.regions.push_front((region, behind));
+            self.regions.push_front((region, following));
         }
     }
 }

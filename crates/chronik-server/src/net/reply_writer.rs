@@ -37,7 +37,7 @@ pub(crate) enum WriteEnd {
     /// The client read only this many bytes in a [`STEP`] while others waited for memory.
     TooSlow(usize),
     /// This many bytes fit neither into the socket buffer nor into the memory budget.
-    NoRoom(usize),
+    BudgetExhausted(usize),
 }
 
 impl fmt::Display for WriteEnd {
@@ -55,7 +55,7 @@ impl fmt::Display for WriteEnd {
                 "the client read only {bytes} bytes of its response in {} s while other requests wait for memory",
                 STEP.as_secs()
             ),
-            Self::NoRoom(bytes) => write!(
+            Self::BudgetExhausted(bytes) => write!(
                 f,
                 "the client has not read {bytes} bytes of its response, and the memory budget cannot hold them"
             ),
@@ -191,7 +191,7 @@ impl ReplyWriter {
             return Ok(());
         }
         let charge = self.pools.charge(held, size);
-        let charge = charge.ok_or_else(|| WriteEnd::NoRoom(self.left(&reply)))?;
+        let charge = charge.ok_or_else(|| WriteEnd::BudgetExhausted(self.left(&reply)))?;
         self.write_rest(reply, charge, holds_requests).await
     }
 

@@ -337,12 +337,13 @@ impl Cluster {
         if storage.has_partitions && !raft.is_initialized().await {
             return Err(StartError::NoMetadata(data_dir.path.clone()));
         }
-        formation::warn_of_what_is_over(config, &raft.metrics());
+        formation::warn_of_obsolete_settings(config, &raft.metrics());
 
-        let (kafka_listeners, kafka) = listeners::for_clients(config).await?;
+        let (kafka_listeners, kafka) = listeners::bind_kafka(config).await?;
         // The configured voters are used only to form a cluster. Afterwards the members in the metadata log count.
         let has_others = !is_alone(config) || raft.metrics().members.len() > 1;
-        let (internal_listener, internal) = listeners::for_nodes(config, has_others).await?.unzip();
+        let (internal_listener, internal) =
+            listeners::bind_internal(config, has_others).await?.unzip();
         let sessions = Arc::new(BrokerSessions::new(match internal {
             Some(_) => config.broker_sessions,
             None => config.broker_sessions.without_peers(),
@@ -361,7 +362,7 @@ impl Cluster {
             Arc::clone(data_dir),
             raft.clone(),
             Arc::clone(&peers),
-            formation::Part {
+            formation::FormationSettings {
                 voters: voters(config),
                 join: config.join.clone(),
                 with_majority: config.form_with_majority,

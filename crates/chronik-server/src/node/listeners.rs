@@ -9,7 +9,7 @@ use super::StartError;
 use crate::net::bind::bind;
 
 /// Binds the Kafka listeners, and returns them with their addresses in the order of the settings.
-pub(super) async fn for_clients(
+pub(super) async fn bind_kafka(
     config: &NodeConfig,
 ) -> Result<(Vec<TcpListener>, Vec<SocketAddr>), StartError> {
     let mut bound = Vec::new();
@@ -21,7 +21,7 @@ pub(super) async fn for_clients(
 
 /// Binds the internal listener, and returns it with its advertised address. A single node binds it only if it is
 /// configured explicitly, so that other nodes can join.
-pub(super) async fn for_nodes(
+pub(super) async fn bind_internal(
     config: &NodeConfig,
     has_others: bool,
 ) -> Result<Option<(TcpListener, Endpoint)>, StartError> {

@@ -19,7 +19,7 @@ use crate::metadata::broker_sessions::BrokerSessions;
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Starts a single node, and returns it with a receiver for its exit code.
-async fn alone(dir: &std::path::Path) -> (Node, mpsc::UnboundedReceiver<ExitCode>) {
+async fn start_single_node(dir: &std::path::Path) -> (Node, mpsc::UnboundedReceiver<ExitCode>) {
     let (end, ended) = mpsc::unbounded_channel();
     let env = Env {
         disk: Arc::new(RealDisk::new()),
@@ -46,14 +46,14 @@ async fn alone(dir: &std::path::Path) -> (Node, mpsc::UnboundedReceiver<ExitCode
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_again() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut node, mut ended) = alone(dir.path()).await;
+    let (mut node, mut ended) = start_single_node(dir.path()).await;
     let ready = tokio::time::timeout(DEADLINE, node.until_ready());
     ready.await.unwrap();
     // The node stays registered, but none of its tasks checks the registration any more.
     node.tasks.shutdown().await;
     let broker = Arc::clone(&node.broker);
     let me = broker.config.node_id;
-    let heir = ControllerRequest::RegisterBroker(RegisterBroker {
+    let successor = ControllerRequest::RegisterBroker(RegisterBroker {
         node: me,
         cluster_id: broker.cluster_id().unwrap(),
         incarnation_id: broker.env.rng.uuid(),
@@ -66,9 +66,9 @@ async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_
         rack: None,
         features: features::supported(),
     });
-    let (_, answer) = broker.controller.submit(heir).await.unwrap();
-    let ControllerResponse::RegisterBroker(Ok(heir)) = answer else {
-        panic!("another answer: {answer:?}")
+    let (_, answer) = broker.controller.submit(successor).await.unwrap();
+    let ControllerResponse::RegisterBroker(Ok(successor)) = answer else {
+        panic!("unexpected response: {answer:?}")
     };
 
     // Run the lifecycle again, as if the node were still waiting to be unfenced.
@@ -88,22 +88,22 @@ async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_
         .borrow()
         .broker(me)
         .map(|b| b.broker_epoch);
-    assert_eq!(registered, Some(heir));
+    assert_eq!(registered, Some(successor));
     node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_fenced_tells_so_of_itself() {
+async fn a_fenced_node_lists_itself_as_fenced() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut node, _ended) = alone(dir.path()).await;
+    let (mut node, _ended) = start_single_node(dir.path()).await;
     let ready = tokio::time::timeout(DEADLINE, node.until_ready());
     ready.await.unwrap();
     // Stop the tasks, because the lifecycle task would request to be unfenced again.
     node.tasks.shutdown().await;
     let broker = &node.broker;
     let are_fenced = || -> Vec<bool> {
-        let told = broker.brokers(&broker.image(), &broker.addresses.advertised[0].name);
-        told.iter().map(|broker| broker.is_fenced).collect()
+        let advertised = broker.brokers(&broker.image(), &broker.addresses.advertised[0].name);
+        advertised.iter().map(|broker| broker.is_fenced).collect()
     };
     assert_eq!(are_fenced(), [false]);
     let fence = ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {

@@ -19,12 +19,12 @@ use super::Channel;
 const UNAUTHENTICATED_MAX: usize = 16;
 /// The limit on a node's connections per channel. A node normally has one, and a second while the first has not been
 /// closed yet.
-const OF_A_KIND_MAX: usize = 4;
+const PER_CHANNEL_MAX: usize = 4;
 
 /// The most connections that one node may have on a channel. Replication and markers allow only one, because a late
 /// message on an older connection must not undo a newer message about the same partitions, and a late marker must not
 /// end the producer's next transaction.
-const fn most(channel: Channel) -> usize {
+const fn connections_max(channel: Channel) -> usize {
     match channel {
         Channel::Replication | Channel::Markers | Channel::Probe | Channel::Report => 1,
         Channel::Heartbeat
@@ -33,7 +33,7 @@ const fn most(channel: Channel) -> usize {
         | Channel::Control
         | Channel::Verification
         | Channel::Console
-        | Channel::Share => OF_A_KIND_MAX,
+        | Channel::Share => PER_CHANNEL_MAX,
     }
 }
 
@@ -89,25 +89,25 @@ fn network(from: IpAddr) -> IpAddr {
 }
 
 /// For each member and channel, one sender per connection, oldest first. Dropping a sender closes its connection.
-type Held = BTreeMap<(Member, Channel), VecDeque<oneshot::Sender<()>>>;
+type ConnectionsByChannel = BTreeMap<(Member, Channel), VecDeque<oneshot::Sender<()>>>;
 
 /// The authenticated connections, by member and channel.
 #[derive(Debug, Default)]
-pub(crate) struct Nodes(Mutex<Held>);
+pub(crate) struct NodeConnections(Mutex<ConnectionsByChannel>);
 
-impl Nodes {
+impl NodeConnections {
     /// Registers a connection. The caller must close the connection when the returned receiver completes.
     pub(crate) fn admit(&self, member: Member, channel: Channel) -> oneshot::Receiver<()> {
-        let (place, replaced) = oneshot::channel();
+        let (slot, replaced) = oneshot::channel();
         let mut all = self.0.lock();
-        all.retain(|_, places| {
-            places.retain(|place| !place.is_closed());
-            !places.is_empty()
+        all.retain(|_, slots| {
+            slots.retain(|slot| !slot.is_closed());
+            !slots.is_empty()
         });
-        let places = all.entry((member, channel)).or_default();
-        places.push_back(place);
-        if places.len() > most(channel) {
-            places.pop_front();
+        let slots = all.entry((member, channel)).or_default();
+        slots.push_back(slot);
+        if slots.len() > connections_max(channel) {
+            slots.pop_front();
         }
         replaced
     }
@@ -121,20 +121,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_from_one_place_leave_room_for_others() {
+    fn unauthenticated_connections_are_limited_per_source_address() {
         let all = UnauthenticatedConnections::default();
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let mut admitted = Vec::new();
         // All addresses of an IPv6 network count as one source, and so do the plain and the IPv6-mapped form of an IPv4
         // address.
-        for (crowd, other) in [
+        for (same_source, other) in [
             (["2001:db8::1", "2001:db8::2"], "2001:db8:0:1::1"),
             (["10.0.0.1", "::ffff:10.0.0.1"], "10.0.0.2"),
         ] {
             for at in 0..UNAUTHENTICATED_MAX {
-                admitted.push(all.admit(ip(crowd[at % 2])).unwrap());
+                admitted.push(all.admit(ip(same_source[at % 2])).unwrap());
             }
-            assert!(all.admit(ip(crowd[0])).is_none());
+            assert!(all.admit(ip(same_source[0])).is_none());
             assert!(all.admit(ip(other)).is_some());
         }
         drop(admitted);
@@ -149,17 +149,21 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_connection_of_a_kind_gives_way() {
-        let nodes = Nodes::default();
+    fn the_oldest_connection_of_a_channel_is_closed_beyond_the_limit() {
+        let nodes = NodeConnections::default();
         let admit = |id, channel| nodes.admit(member(id), channel);
         let mut other = admit(2, Channel::Control);
-        let mut kept: Vec<_> = (0..OF_A_KIND_MAX)
+        let mut kept: Vec<_> = (0..PER_CHANNEL_MAX)
             .map(|_| admit(1, Channel::Control))
             .collect();
         drop(kept.pop());
         let mut last = admit(1, Channel::Control);
         let stays = Err(TryRecvError::Empty);
-        assert_eq!(kept[0].try_recv(), stays, "one had ended by itself");
+        assert_eq!(
+            kept[0].try_recv(),
+            stays,
+            "a closed connection must free its slot"
+        );
         let _one_more = admit(1, Channel::Control);
         assert_eq!(kept[0].try_recv(), Err(TryRecvError::Closed));
         for staying in [&mut kept[1], &mut last, &mut other] {
@@ -168,8 +172,8 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_connection_for_copies_ends_the_older_one_of_its_node() {
-        let nodes = Nodes::default();
+    fn a_new_replication_connection_closes_the_older_one_of_the_same_node() {
+        let nodes = NodeConnections::default();
         let admit = |id| nodes.admit(member(id), Channel::Replication);
         let (mut older, mut other) = (admit(1), admit(2));
         let mut newer = admit(1);

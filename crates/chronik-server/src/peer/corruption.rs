@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_repeated_messages_of_one_node_are_a_fault_and_it_ends_by_itself() {
+    async fn repeated_corrupt_messages_from_one_node_are_a_fault_until_the_window_passes() {
         let corrupt = CorruptMessages::new(Clock::simulated(Timestamp::from_millis(0)));
         let [one, two] = [1, 2].map(NodeId::new);
         for node in [one, two, one] {

@@ -29,12 +29,12 @@ pub(crate) const BODY_BYTES_MAX: usize = 256 << 20;
 /// The most memory that is allocated for a message up front. A longer message's buffer grows as its bytes arrive.
 const READ_BYTES: usize = 8 << 20;
 /// The limit on a handshake message, and so on any message from an unauthenticated peer.
-pub(crate) const HELLO_BYTES_MAX: usize = 1024;
+pub(crate) const HANDSHAKE_BYTES_MAX: usize = 1024;
 
 /// The first two bytes of a TLS connection.
 const TLS_HANDSHAKE: usize = 0x1603;
 const REQUEST_HEAD: usize = 6;
-const ANSWER_HEAD: usize = 5;
+const RESPONSE_HEAD: usize = 5;
 const MESSAGE_BYTES_MAX: usize = REQUEST_HEAD + BODY_BYTES_MAX;
 const CHECKSUMMED_HEAD: usize = 16;
 const RANGE_BYTES: usize = 8;
@@ -59,7 +59,7 @@ pub(crate) struct Request {
 
 /// A received response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) correlation: u32,
     /// The response body, or the peer's error message.
     pub(crate) result: Result<Bytes, String>,
@@ -158,23 +158,23 @@ impl Framing {
         write_all(to, self.begin_frame(&head, body, &[])?, body).await
     }
 
-    pub(crate) async fn read_answer(
+    pub(crate) async fn read_response(
         self,
         from: &mut (impl AsyncRead + Unpin),
-    ) -> io::Result<Answer> {
+    ) -> io::Result<Response> {
         let mut message = self.read_message(from).await?;
-        let head = head::<ANSWER_HEAD>(&mut message)?;
+        let head = head::<RESPONSE_HEAD>(&mut message)?;
         let result = match head[4] {
             0 => Ok(message),
             _ => Err(String::from_utf8_lossy(&message).into_owned()),
         };
-        Ok(Answer {
+        Ok(Response {
             correlation: u32::from_be_bytes([head[0], head[1], head[2], head[3]]),
             result,
         })
     }
 
-    pub(crate) async fn write_answer(
+    pub(crate) async fn write_response(
         self,
         to: &mut (impl AsyncWrite + Unpin),
         reply: &Reply,
@@ -183,7 +183,7 @@ impl Framing {
             Ok(body) => (0, &body[..]),
             Err(why) => (1, &[Bytes::copy_from_slice(why.as_bytes())][..]),
         };
-        let mut head = [status; ANSWER_HEAD];
+        let mut head = [status; RESPONSE_HEAD];
         head[..4].copy_from_slice(&reply.correlation.to_be_bytes());
         write_all(
             to,
@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn requests_and_answers_come_back_as_they_were() {
+    async fn requests_and_responses_round_trip() {
         for framing in [Framing::Plain, Framing::Checksummed] {
             for size in [0, 5, 100_000] {
                 let body = Bytes::from(vec![7; size]);
@@ -340,9 +340,9 @@ mod tests {
                         }),
                         self_checked: Vec::new(),
                     };
-                    framing.write_answer(&mut wire, &reply).await.unwrap();
-                    let answer = framing.read_answer(&mut &wire[..]).await.unwrap();
-                    assert_eq!((answer.correlation, answer.result), (3, result));
+                    framing.write_response(&mut wire, &reply).await.unwrap();
+                    let response = framing.read_response(&mut &wire[..]).await.unwrap();
+                    assert_eq!((response.correlation, response.result), (3, result));
                 }
             }
         }
@@ -357,7 +357,7 @@ mod tests {
         };
         let mut wire = Vec::new();
         Framing::Checksummed
-            .write_answer(&mut wire, &reply)
+            .write_response(&mut wire, &reply)
             .await
             .unwrap();
         wire
@@ -372,11 +372,11 @@ mod tests {
         ]
         .concat();
         assert_eq!(checksummed_response().await, stored);
-        let answer = Framing::Checksummed
-            .read_answer(&mut &stored[..])
+        let response = Framing::Checksummed
+            .read_response(&mut &stored[..])
             .await
             .unwrap();
-        assert_eq!(answer.result.unwrap(), "abXYcZd");
+        assert_eq!(response.result.unwrap(), "abXYcZd");
     }
 
     #[tokio::test]
@@ -386,7 +386,7 @@ mod tests {
         for bit in 0..intact.len() * 8 {
             let mut wire = intact.clone();
             wire[bit / 8] ^= 1 << (bit % 8);
-            let read = Framing::Checksummed.read_answer(&mut &wire[..]).await;
+            let read = Framing::Checksummed.read_response(&mut &wire[..]).await;
             let is_covered = bit / 8 < body_start || intact[bit / 8].is_ascii_lowercase();
             assert_eq!(
                 read.is_err_and(|error| is_corrupt(&error)),
@@ -397,11 +397,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lengths_that_lie_are_refused() {
+    async fn frames_with_invalid_lengths_are_refused() {
         let long = [0xff; 8];
-        assert!(read(&mut &long[..], HELLO_BYTES_MAX).await.is_err());
+        assert!(read(&mut &long[..], HANDSHAKE_BYTES_MAX).await.is_err());
         let short = [0, 0, 0, 9, 1, 2];
-        assert!(read(&mut &short[..], HELLO_BYTES_MAX).await.is_err());
+        assert!(read(&mut &short[..], HANDSHAKE_BYTES_MAX).await.is_err());
         let empty = [0, 0, 0, 2, 0, 0];
         assert!(Framing::Plain.read_request(&mut &empty[..]).await.is_err());
     }

@@ -30,7 +30,7 @@ use chronik_types::{ClusterId, NodeId, Uuid};
 use hmac::Mac as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::frame::{self, Framing, HELLO_BYTES_MAX};
+use super::frame::{self, Framing, HANDSHAKE_BYTES_MAX};
 use super::secret::{Key, NONCE_BYTES, offers_checksums};
 use super::{Channel, Secret};
 
@@ -39,7 +39,7 @@ const VERSION_WITH_CHECKSUMS: u8 = 2;
 const REFUSED: u8 = 0xff;
 const PROOF_BYTES: usize = 32;
 /// The timeout of the whole handshake.
-const HELLO_MAX: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -122,7 +122,7 @@ pub(crate) async fn introduce(
     secret: &Secret,
     rng: &Rng,
 ) -> Result<(Identity, Framing), HandshakeError> {
-    in_time(async {
+    with_timeout(async {
         let mut hello = Writer::default();
         hello.u8(VERSION);
         hello.u8(channel.code());
@@ -131,16 +131,16 @@ pub(crate) async fn introduce(
         hello.bytes.extend(secret.nonce(rng, true));
         let hello = hello.bytes;
         frame::write(stream, &hello).await?;
-        let answer = frame::read(stream, HELLO_BYTES_MAX).await?;
+        let answer = frame::read(stream, HANDSHAKE_BYTES_MAX).await?;
         if answer.first() == Some(&REFUSED) {
             return Err(HandshakeError::Refused(
                 String::from_utf8_lossy(&answer[1..]).into_owned(),
             ));
         }
-        let (said, proof) = answer
+        let (acceptor_hello, proof) = answer
             .split_at_checked(answer.len().saturating_sub(PROOF_BYTES))
             .ok_or(DecodeError::Truncated)?;
-        let mut r = Reader::new(said);
+        let mut r = Reader::new(acceptor_hello);
         let framing = match r.u8()? {
             VERSION_WITH_CHECKSUMS => Framing::Checksummed,
             version => check_version(version).map(|()| Framing::Plain)?,
@@ -149,12 +149,15 @@ pub(crate) async fn introduce(
         r.take(NONCE_BYTES)?;
         r.end()?;
         let is_proven = |key: &Key<'_>| {
-            let expected = key.mac(b"answerer", [&hello, said]);
+            let expected = key.mac(b"answerer", [&hello, acceptor_hello]);
             expected.verify_slice(proof).is_ok()
         };
         let key = secret.keys().find(is_proven);
         let key = key.ok_or(HandshakeError::NotProven)?;
-        let proof = key.mac(b"caller", [&hello, said]).finalize().into_bytes();
+        let proof = key
+            .mac(b"caller", [&hello, acceptor_hello])
+            .finalize()
+            .into_bytes();
         frame::write(stream, &proof).await?;
         Ok((peer, framing))
     })
@@ -168,8 +171,8 @@ pub(crate) async fn welcome(
     secret: &Secret,
     rng: &Rng,
 ) -> Result<Accepted, HandshakeError> {
-    in_time(async {
-        let hello = frame::read(stream, HELLO_BYTES_MAX).await?;
+    with_timeout(async {
+        let hello = frame::read(stream, HANDSHAKE_BYTES_MAX).await?;
         let Hello {
             peer,
             to,
@@ -184,16 +187,16 @@ pub(crate) async fn welcome(
         } else {
             (VERSION, Framing::Plain)
         };
-        let mut said = Writer::default();
-        said.u8(version);
-        write_identity(&mut said, me);
-        said.bytes.extend(secret.nonce(rng, false));
-        let said = said.bytes;
+        let mut acceptor_hello = Writer::default();
+        acceptor_hello.u8(version);
+        write_identity(&mut acceptor_hello, me);
+        acceptor_hello.bytes.extend(secret.nonce(rng, false));
+        let acceptor_hello = acceptor_hello.bytes;
         let key = secret.key_for(&nonce);
-        let proof = key.mac(b"answerer", [&hello, &said]).finalize();
-        frame::write(stream, &[&said[..], &proof.into_bytes()].concat()).await?;
-        let proof = frame::read(stream, HELLO_BYTES_MAX).await?;
-        key.mac(b"caller", [&hello, &said])
+        let proof = key.mac(b"answerer", [&hello, &acceptor_hello]).finalize();
+        frame::write(stream, &[&acceptor_hello[..], &proof.into_bytes()].concat()).await?;
+        let proof = frame::read(stream, HANDSHAKE_BYTES_MAX).await?;
+        key.mac(b"caller", [&hello, &acceptor_hello])
             .verify_slice(&proof)
             .map_err(|_| HandshakeError::NotProven)?;
         Ok(Accepted {
@@ -210,8 +213,8 @@ pub(crate) async fn welcome(
 pub(crate) async fn refuse_plaintext<T>(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> Result<T, HandshakeError> {
-    in_time(async {
-        frame::read(stream, HELLO_BYTES_MAX).await?;
+    with_timeout(async {
+        frame::read(stream, HANDSHAKE_BYTES_MAX).await?;
         let why = "plaintext to a node that requires TLS: the connecting node needs chronik.internal.tls = connect or require";
         refuse(stream, why.to_owned()).await
     })
@@ -226,10 +229,10 @@ async fn refuse<T>(
     Err(HandshakeError::Refused(why))
 }
 
-pub(super) async fn in_time<T>(
+pub(super) async fn with_timeout<T>(
     exchange: impl Future<Output = Result<T, HandshakeError>>,
 ) -> Result<T, HandshakeError> {
-    tokio::time::timeout(HELLO_MAX, exchange)
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange)
         .await
         .unwrap_or(Err(HandshakeError::TimedOut))
 }
@@ -319,7 +322,7 @@ mod tests {
     }
 
     /// Runs a handshake, and returns the peer identity or the error that each side gets.
-    async fn meet(
+    async fn run_handshake(
         caller: (Identity, &str),
         answerer: (Identity, &str),
         to: i32,
@@ -331,7 +334,7 @@ mod tests {
             Secret::new(answerer.1.as_bytes()),
         );
         let calling = async {
-            let said = introduce(
+            let called = introduce(
                 &mut a,
                 caller.0,
                 NodeId::new(to),
@@ -341,7 +344,8 @@ mod tests {
             )
             .await;
             drop(a);
-            said.map(|(peer, _)| peer)
+            called
+                .map(|(peer, _)| peer)
                 .map_err(|error| error.to_string())
         };
         let answering = async {
@@ -355,17 +359,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nodes_with_the_same_secret_know_each_other() {
+    async fn nodes_with_the_same_secret_authenticate_each_other() {
         let (one, two) = (identity(1, 1, Some(9)), identity(2, 2, None));
-        let (called, answered) = meet((one, "s"), (two, "s"), 2).await;
+        let (called, answered) = run_handshake((one, "s"), (two, "s"), 2).await;
         assert_eq!((called.unwrap(), answered.unwrap()), (two, one));
     }
 
     #[tokio::test]
-    async fn another_secret_proves_nothing_on_either_side() {
+    async fn different_secrets_fail_the_handshake_on_both_sides() {
         let (one, two) = (identity(1, 1, Some(9)), identity(2, 2, Some(9)));
         for secrets in [("s", "t"), ("", "t"), ("s", "")] {
-            let (called, answered) = meet((one, secrets.0), (two, secrets.1), 2).await;
+            let (called, answered) = run_handshake((one, secrets.0), (two, secrets.1), 2).await;
             assert!(called.unwrap_err().contains("the cluster secrets differ"));
             assert!(answered.is_err());
         }
@@ -433,7 +437,7 @@ mod tests {
             let (mut a, mut b) = tokio::io::duplex(4096);
             let calling = async {
                 frame::write(&mut a, &hello).await.unwrap();
-                let answer = frame::read(&mut a, HELLO_BYTES_MAX).await.unwrap();
+                let answer = frame::read(&mut a, HANDSHAKE_BYTES_MAX).await.unwrap();
                 let (said, theirs) = answer.split_at(53);
                 assert_eq!(theirs, proof(b"answerer", &hello, said));
                 let ours = proof(b"caller", &hello, said);
@@ -463,7 +467,7 @@ mod tests {
         assert_eq!(accepted.unwrap().framing, Framing::Checksummed);
 
         let release_0_6_0 = async {
-            let hello = frame::read(&mut b, HELLO_BYTES_MAX).await.unwrap();
+            let hello = frame::read(&mut b, HANDSHAKE_BYTES_MAX).await.unwrap();
             assert_eq!(
                 (hello[0], hello.len(), &hello[50..54]),
                 (1, 58, &b"CRC2"[..])
@@ -501,7 +505,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_does_not_belong_together_is_told_why() {
+    async fn a_wrong_node_id_or_cluster_id_is_refused_with_the_reason() {
         let two = identity(2, 2, Some(9));
         for (caller, to, why) in [
             (identity(1, 1, Some(9)), 3, "this is node 2, not node 3"),
@@ -512,14 +516,14 @@ mod tests {
                 "cluster id mismatch between node 2 and node 1",
             ),
         ] {
-            let (called, answered) = meet((caller, "s"), (two, "s"), to).await;
+            let (called, answered) = run_handshake((caller, "s"), (two, "s"), to).await;
             assert!(called.unwrap_err().contains(why), "{why}");
             assert!(answered.unwrap_err().contains(why), "{why}");
         }
     }
 
     #[tokio::test]
-    async fn a_stranger_is_not_answered() {
+    async fn a_message_of_another_protocol_is_rejected_as_malformed() {
         let secret = Secret::default();
         let (mut a, mut b) = tokio::io::duplex(4096);
         frame::write(&mut a, b"GET / HTTP/1.1").await.unwrap();

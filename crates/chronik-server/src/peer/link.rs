@@ -65,12 +65,12 @@ pub(super) struct Counterpart {
 }
 
 impl Counterpart {
-    pub(super) async fn read_answer(
+    pub(super) async fn read_response(
         &self,
         from: &mut (impl AsyncRead + Unpin),
-    ) -> std::io::Result<frame::Answer> {
+    ) -> std::io::Result<frame::Response> {
         self.corrupt
-            .check(self.node, self.framing.read_answer(from).await)
+            .check(self.node, self.framing.read_response(from).await)
     }
 }
 
@@ -100,7 +100,7 @@ pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Chann
             Ok((stream, peer)) => {
                 caller.contacts.begun(node);
                 let (reader, writer) = stream.into_inner();
-                carry(
+                run_connection(
                     reader,
                     writer,
                     peer,
@@ -190,7 +190,7 @@ pub(super) async fn introduce(
     }
 }
 
-async fn carry(
+async fn run_connection(
     reader: impl AsyncRead + Unpin + Send + 'static,
     writer: impl AsyncWrite + Unpin,
     peer: Counterpart,
@@ -202,16 +202,16 @@ async fn carry(
     let silence_max = silence_max(channel);
     let pending = Pending::default();
     let framing = peer.framing;
-    let mut reading = chronik_io::task::spawn(read_answers(
+    let mut reading = chronik_io::task::spawn(read_responses(
         frame::buffered(reader),
         peer,
         Arc::clone(&pending),
         fenced,
     ));
     let (mut correlation, mut seen) = (0_u32, None);
-    let mut look = tokio::time::interval(silence_max);
+    let mut silence_check = tokio::time::interval(silence_max);
     // After a long write or a pause of the process, two silence checks must not run back to back.
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    silence_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut probe = tokio::time::interval(PROBE_INTERVAL);
     probe.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut probed_bytes, mut silent_intervals) = (None, 0);
@@ -237,7 +237,7 @@ async fn carry(
                 correlation = correlation.wrapping_add(1);
                 (PeerApiKey::DescribeQuorum, Bytes::new())
             }
-            _ = look.tick() => {
+            _ = silence_check.tick() => {
                 let oldest = pending.lock().keys().next().copied();
                 // Responses on a concurrent channel come in any order, so received bytes do not show progress of the
                 // oldest request.
@@ -291,22 +291,22 @@ async fn until_silent(bytes: &ByteCount, silence_max: Duration) {
     }
 }
 
-async fn read_answers(
+async fn read_responses(
     mut reader: impl AsyncRead + Unpin,
     peer: Counterpart,
     pending: Pending,
     fenced: Arc<Notify>,
 ) {
-    while let Ok(answer) = peer.read_answer(&mut reader).await {
+    while let Ok(response) = peer.read_response(&mut reader).await {
         // The error is trusted only here, after the handshake, where the peer has proven that it knows the cluster
         // secret.
-        if answer.result.as_ref().is_err_and(|why| why == LOST_VOTER) {
+        if response.result.as_ref().is_err_and(|why| why == LOST_VOTER) {
             fenced.notify_one();
         }
-        let reply = pending.lock().remove(&answer.correlation);
+        let reply = pending.lock().remove(&response.correlation);
         if let Some(reply) = reply {
             // The caller may have given up.
-            let _ = reply.send(answer.result.map_err(TransportError::Unreachable));
+            let _ = reply.send(response.result.map_err(TransportError::Unreachable));
         }
     }
 }
@@ -333,7 +333,7 @@ mod tests {
         let (ours, mut theirs) = tokio::io::duplex(STEP_BYTES);
         let (reader, writer) = tokio::io::split(ours);
         let (outbox, inbox) = mpsc::channel(1);
-        tokio::spawn(carry(
+        tokio::spawn(run_connection(
             reader,
             writer,
             peer(),
@@ -349,7 +349,7 @@ mod tests {
             .await;
         written.unwrap();
         let reply = frame::Reply::new(1, Ok(body.clone()));
-        FRAMING.write_answer(&mut response, &reply).await.unwrap();
+        FRAMING.write_response(&mut response, &reply).await.unwrap();
         tokio::spawn(async move {
             let reads = request.chunks_mut(STEP_BYTES).map(|chunk| (true, chunk));
             let writes = response.chunks_mut(STEP_BYTES).map(|chunk| (false, chunk));
@@ -369,12 +369,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_decision_is_awaited_only_while_the_peer_answers_probes() {
+    async fn a_slow_control_request_is_awaited_only_while_the_peer_responds_to_probes() {
         for (answers_probes, seconds) in [(true, 60..=120), (false, 1..=10)] {
             let (ours, mut theirs) = tokio::io::duplex(STEP_BYTES);
             let (reader, writer) = tokio::io::split(ours);
             let (outbox, inbox) = mpsc::channel(1);
-            tokio::spawn(carry(
+            tokio::spawn(run_connection(
                 reader,
                 writer,
                 peer(),
@@ -386,7 +386,7 @@ mod tests {
                 while let Ok(request) = FRAMING.read_request(&mut theirs).await {
                     if answers_probes && request.key != PeerApiKey::Submit.code() {
                         let reply = frame::Reply::new(request.correlation, Ok(Bytes::new()));
-                        FRAMING.write_answer(&mut theirs, &reply).await.unwrap();
+                        FRAMING.write_response(&mut theirs, &reply).await.unwrap();
                     }
                 }
             });
@@ -407,7 +407,7 @@ mod tests {
         let (ours, mut theirs) = tokio::io::duplex(STEP_BYTES);
         let (reader, writer) = tokio::io::split(ours);
         let (outbox, inbox) = mpsc::channel(1);
-        tokio::spawn(carry(
+        tokio::spawn(run_connection(
             reader,
             writer,
             peer(),
@@ -422,7 +422,7 @@ mod tests {
                 .unwrap();
             assert!(request.body.len() > 9000);
             let reply = frame::Reply::new(request.correlation, Err(String::new()));
-            FRAMING.write_answer(&mut theirs, &reply).await.unwrap();
+            FRAMING.write_response(&mut theirs, &reply).await.unwrap();
         }
         tokio::time::timeout(IDLE_MAX * 2, outbox.closed())
             .await
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_link_carries_large_messages_and_a_cut_one_is_given_up() {
+    async fn large_messages_succeed_on_a_slow_link_and_fail_on_a_cut_link() {
         let answer = call_over_slow_link(usize::MAX).await;
         assert_eq!(answer.map(|answer| answer.len()), Some(4 << 20));
         for cut_after in [10, 100] {

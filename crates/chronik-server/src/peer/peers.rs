@@ -363,7 +363,7 @@ mod tests {
             let framing = met.unwrap().framing;
             let request = framing.read_request(&mut socket).await.unwrap();
             let answer = frame::Reply::new(request.correlation, Ok(Bytes::from(id.to_string())));
-            framing.write_answer(&mut socket, &answer).await.unwrap();
+            framing.write_response(&mut socket, &answer).await.unwrap();
             // Keep the connection open until the caller has read the response.
             let _ = framing.read_request(&mut socket).await;
         });
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nodes_that_are_known_by_address_alone_are_asked_side_by_side() {
+    async fn nodes_known_only_by_address_get_separate_connections() {
         let (_, cluster_id) = watch::channel(None);
         let me = identity(9).member;
         let (rng, clock) = (Rng::seeded(2), Clock::real());

@@ -15,7 +15,7 @@ use super::{Channel, PeerApiKey, Peers, frame, link};
 pub(crate) struct ProbeConnection {
     stream: BufReader<Stream>,
     peer: link::Counterpart,
-    patience: Duration,
+    response_timeout: Duration,
 }
 
 impl ProbeConnection {
@@ -25,7 +25,7 @@ impl ProbeConnection {
         peers: &Peers,
         node: NodeId,
         channel: Channel,
-        patience: Duration,
+        response_timeout: Duration,
     ) -> Result<Self, LinkFailure> {
         let address = peers.address(node).ok_or(LinkFailure::Lookup)?;
         let socket = peers
@@ -34,7 +34,7 @@ impl ProbeConnection {
             .await
             .map_err(|error| error.failure)?;
         let stream = timeout(
-            patience,
+            response_timeout,
             link::introduce(&peers.caller, socket, node, &address, channel),
         )
         .await;
@@ -44,7 +44,7 @@ impl ProbeConnection {
         Ok(Self {
             stream: frame::buffered(stream),
             peer,
-            patience,
+            response_timeout,
         })
     }
 
@@ -54,9 +54,9 @@ impl ProbeConnection {
                 .framing
                 .write_request(&mut self.stream, PeerApiKey::Probe.code(), 0, body)
                 .await?;
-            self.peer.read_answer(&mut self.stream).await
+            self.peer.read_response(&mut self.stream).await
         };
-        let response = timeout(self.patience, exchange)
+        let response = timeout(self.response_timeout, exchange)
             .await
             .map_err(|_| LinkFailure::LargePackets)?;
         let response = response.map_err(|error| ConnectError::from(error).failure)?;

@@ -14,7 +14,7 @@ use chronik_types::{CollectBTree, Instant, NodeId};
 use super::Channel;
 
 /// How long a node counts as recently disconnected. A leader election, if one is possible, takes less time.
-const LATELY: Duration = Duration::from_secs(2);
+const RECENT_DISCONNECT: Duration = Duration::from_secs(2);
 
 /// The nodes whose connections have just ended or been refused.
 pub(super) struct Reachability {
@@ -32,7 +32,7 @@ pub(super) struct Reachability {
 
 impl fmt::Debug for Reachability {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Contacts")
+        f.write_str("Reachability")
     }
 }
 
@@ -93,8 +93,10 @@ impl Reachability {
     pub(super) fn just_gone(&self) -> BTreeSet<NodeId> {
         let gone = self.gone.lock();
         let now = self.clock.now();
-        let lately = gone.iter().filter(|(_, at)| now.since(**at) < LATELY);
-        lately.map(|(node, _)| *node).collect_btree()
+        let recent = gone
+            .iter()
+            .filter(|(_, at)| now.since(**at) < RECENT_DISCONNECT);
+        recent.map(|(node, _)| *node).collect_btree()
     }
 }
 
@@ -103,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_news_until_it_is_over_or_has_another_reason() {
+    fn a_refusal_is_reported_again_only_after_a_success_or_with_another_reason() {
         let contacts = Reachability::new(Clock::real());
         assert!(contacts.refused("a:1", "another cluster"));
         assert!(!contacts.refused("a:1", "another cluster"));

@@ -38,7 +38,7 @@ pub(super) async fn connect(
         })
     };
     Ok(encrypted(
-        handshake::in_time(Box::pin(connected)).await?,
+        handshake::with_timeout(Box::pin(connected)).await?,
         secret,
     ))
 }
@@ -69,7 +69,7 @@ pub(crate) async fn accept(
             false => Ok((stream, secret.clone())),
         }
     };
-    handshake::in_time(Box::pin(accepted)).await
+    handshake::with_timeout(Box::pin(accepted)).await
 }
 
 fn plain(socket: TcpStream) -> Stream {

@@ -139,7 +139,10 @@ impl SchemaCache {
             self.entries.remove(&oldest);
             self.bytes -= ENTRY_BYTES;
             if let Some(used) = used {
-                let (_, users) = self.parsed.get_mut(&used.source).expect("an entry uses it");
+                let (_, users) = self
+                    .parsed
+                    .get_mut(&used.source)
+                    .expect("the schema of a cached entry is in the map");
                 *users -= 1;
                 if *users == 0 {
                     self.parsed.remove(&used.source);
@@ -149,7 +152,7 @@ impl SchemaCache {
         }
         self.entries.insert(
             key.clone(),
-            parsed.as_ref().map(|it| Arc::clone(&it.schema)),
+            parsed.as_ref().map(|entry| Arc::clone(&entry.schema)),
         );
         self.order.push_back((key, parsed));
     }

@@ -139,7 +139,7 @@ impl Registry {
         cache.set_generation(Some(found.generation), sent);
         Ok(parsed.map(|parsed| {
             cache.insert(key, parsed.clone());
-            parsed.map(|it| Arc::clone(&it.schema))
+            parsed.map(|entry| Arc::clone(&entry.schema))
         }))
     }
 

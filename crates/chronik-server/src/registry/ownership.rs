@@ -159,7 +159,7 @@ impl Registry {
         let Some(offsets) = offsets.filter(|_| image.registry_topic().is_none()) else {
             return Ok(());
         };
-        let shard = self.node.groups.place(&image, GROUP).ok();
+        let shard = self.node.groups.partition_for(&image, GROUP).ok();
         let response = match shard.and_then(|shard| offsets.partition(shard)?.leader) {
             Some(leader) if leader == self.node.config.node_id => {
                 self.serve_group_check().await.ok()
@@ -210,7 +210,7 @@ impl Registry {
         match self
             .node
             .groups
-            .ask(&self.node.image(), GROUP, request, None)
+            .submit(&self.node.image(), GROUP, request, None)
             .await
         {
             Ok(Reply::DescribeGroups(groups)) => {

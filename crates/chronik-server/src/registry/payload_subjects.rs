@@ -40,7 +40,7 @@ fn subjects<'a>(topic: &str, config: impl Fn(&str) -> Option<&'a str>) -> (&'a s
             && SubjectStrategy::of_class(text(strategy)) == SubjectStrategy::TopicName
     });
     let context = Some(text(CONTEXT))
-        .filter(|it| *it != DEFAULT_CONTEXT)
+        .filter(|context| *context != DEFAULT_CONTEXT)
         .unwrap_or_default();
     (
         context.trim_start_matches('.'),

@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const THREADS: usize = 3;
 const THREADS_PER_TOPIC: usize = 2;
 
-pub(super) struct Turns {
+pub(super) struct ValidationScheduler {
     threads: Semaphore,
     bytes_max: usize,
     waiting: Mutex<Waiting>,
@@ -30,13 +30,13 @@ struct Waiting {
 
 /// An admitted request, which counts towards the limits until it is dropped.
 pub(super) struct Admitted {
-    turns: Arc<Turns>,
+    turns: Arc<ValidationScheduler>,
     topic: TopicId,
     bytes: usize,
     threads: Arc<Semaphore>,
 }
 
-impl Turns {
+impl ValidationScheduler {
     pub(super) fn new(bytes_max: usize) -> Arc<Self> {
         Arc::new(Self {
             threads: Semaphore::new(THREADS),
@@ -80,7 +80,7 @@ impl Admitted {
     pub(super) async fn turn(&self) -> [SemaphorePermit<'_>; 2] {
         let of_topic = self.threads.acquire().await;
         [of_topic, self.turns.threads.acquire().await]
-            .map(|it| it.expect("the semaphores stay open"))
+            .map(|permit| permit.expect("the semaphores stay open"))
     }
 }
 
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn each_topic_leaves_memory_to_the_next() {
-        let turns = Turns::new(1000);
+        let turns = ValidationScheduler::new(1000);
         let fill = |id| Vec::from_iter(std::iter::from_fn(|| turns.admit(topic(id), 50)));
         let admitted = [1, 2, 3].map(fill);
         assert_eq!(admitted.each_ref().map(Vec::len), [10, 5, 2]);
@@ -123,7 +123,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_topic_leaves_a_thread_to_the_others() {
-        let turns = Turns::new(1000);
+        let turns = ValidationScheduler::new(1000);
         let [costly, other] = [1, 2].map(|id| turns.admit(topic(id), 1).unwrap());
         let _held = [costly.turn().await, costly.turn().await];
         let second = std::time::Duration::from_secs(1);

@@ -26,7 +26,7 @@ use tokio::sync::Semaphore;
 use super::Registry;
 use super::cache::{CacheKey, SchemaCache};
 use super::lookup::{Resolved, Unreachable};
-use super::turns::{Admitted, Turns};
+use super::turns::{Admitted, ValidationScheduler};
 use crate::replica::validator::schema_ids::{IDS, RecordPart, SCHEMAS_MAX, SchemaId, UsedSchemas};
 use crate::replica::validator::{Allowance, RecordError, Rejected};
 
@@ -49,7 +49,7 @@ pub(super) struct SchemaValidation {
     pub(super) checking: Arc<Semaphore>,
     pub(super) lookups: Semaphore,
     codecs: CodecPool,
-    turns: Arc<Turns>,
+    turns: Arc<ValidationScheduler>,
 }
 
 impl SchemaValidation {
@@ -60,7 +60,7 @@ impl SchemaValidation {
             checking: Arc::new(Semaphore::new(1)),
             lookups: Semaphore::new(LOOKUPS_MAX),
             codecs: CodecPool::new(env.clock.clone(), env.waits.clone(), bytes),
-            turns: Turns::new(bytes),
+            turns: ValidationScheduler::new(bytes),
         }
     }
 }

@@ -220,7 +220,7 @@ mod tests {
             b"\0\0\0\0\0\x06User:a\0\0\0\x0a10.0.0.1:7\0\0\0\x03PUT\0\0\0\x05/mode\0\0\0\x03a=b{}",
         );
         let Ok(Call::Http(call)) = decode_call(&stored) else {
-            panic!("another kind")
+            panic!("expected an HTTP request")
         };
         assert_eq!(call.principal, Principal::user("a"));
         assert_eq!(

@@ -55,7 +55,7 @@ pub(super) async fn run(context: &Context) {
     let mut writer = CatalogWriter::new(context, 0);
     loop {
         let tick = ticks.next().await;
-        if context.remote.facts.lock().store_id.is_none() {
+        if context.remote.backup_state.lock().store_id.is_none() {
             continue;
         }
         if writer.store_changes != tick.store_changes || !context.is_controller() {
@@ -94,17 +94,17 @@ impl CatalogWriter {
     /// Publishes the state of the stored catalog for the status and the node's index.
     fn report(&self, context: &Context, round: Option<Timestamp>) {
         let newest = self.written.as_ref().map(|written| written.version);
-        let mut facts = context.remote.facts.lock();
-        if facts.store_changes != self.store_changes {
+        let mut backup_state = context.remote.backup_state.lock();
+        if backup_state.store_changes != self.store_changes {
             return;
         }
-        facts.catalog_round = facts.catalog_round.max(round);
-        facts.unrecorded.clone_from(&self.unrecorded);
-        facts.catalog_error = self.backoff.error().map(str::to_owned);
-        if std::mem::replace(&mut facts.catalog, newest) != newest {
+        backup_state.catalog_round = backup_state.catalog_round.max(round);
+        backup_state.unrecorded.clone_from(&self.unrecorded);
+        backup_state.catalog_error = self.backoff.error().map(str::to_owned);
+        if std::mem::replace(&mut backup_state.catalog, newest) != newest {
             let counts = self.written.as_ref().map(|written| written.counts.clone());
-            facts.cataloged = counts.unwrap_or_default();
-            drop(facts);
+            backup_state.cataloged = counts.unwrap_or_default();
+            drop(backup_state);
             context.on_index_changed();
         }
     }

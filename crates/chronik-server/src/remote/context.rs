@@ -89,7 +89,7 @@ impl Context {
         let memory = chronik_io::memory_bytes().filter(|_| sizes.is_none());
         let full = (memory.unwrap_or(0) / MEMORY_PER_FULL_CHUNK)
             .clamp(*FULL_CHUNKS.start(), *FULL_CHUNKS.end());
-        let full = u32::try_from(full).expect("it is at most 4");
+        let full = u32::try_from(full).expect("the number of full chunks is at most 4");
         let chunks = Limits {
             active: full * CHUNK_WEIGHT,
             stalled: STALLED_FULL_CHUNKS * CHUNK_WEIGHT,

@@ -16,7 +16,7 @@ use futures_util::{StreamExt, stream};
 
 use super::context::Context;
 use super::jobs::hedged;
-use super::led::{Led, Machines};
+use super::led::{LedPartition, Machines};
 
 /// The most concurrent requests for one partition.
 const REQUESTS_AT_ONCE: usize = 8;
@@ -47,7 +47,7 @@ fn replicas(context: &Context, (topic, id): PartitionKey) -> Vec<NodeId> {
 /// The eviction check that a partition needs now, if any.
 pub(super) fn next_check(
     context: &Context,
-    led: &Led,
+    led: &LedPartition,
     machines: &mut Machines,
     view: &PartitionView,
 ) -> Option<EvictionCheck> {
@@ -55,7 +55,7 @@ pub(super) fn next_check(
         machines.eviction.on_untiered();
         return None;
     }
-    let filling = context.remote.facts.lock().filling.clone();
+    let filling = context.remote.backup_state.lock().filling.clone();
     let is_short_of_space = view.log.bytes >= PRESSURE_BYTES_MIN
         && !filling.is_empty()
         && (replicas(context, led.partition_key()).iter()).any(|node| filling.contains(node));
@@ -78,7 +78,7 @@ pub(super) fn next_check(
 }
 
 /// Runs the eviction checks concurrently. Each partition evicts as soon as its own chunks are verified.
-pub(super) async fn run(context: &Context, checks: Vec<(Arc<Led>, EvictionCheck)>) {
+pub(super) async fn run(context: &Context, checks: Vec<(Arc<LedPartition>, EvictionCheck)>) {
     let archive = &context.archive;
     let listed = async {
         let ids = hedged(|| archive.store_ids());
@@ -96,7 +96,7 @@ pub(super) async fn run(context: &Context, checks: Vec<(Arc<Led>, EvictionCheck)
 
 async fn evict(
     context: &Context,
-    led: &Led,
+    led: &LedPartition,
     check: &EvictionCheck,
     store: &Result<Store, String>,
     is_confirmed: bool,
@@ -118,7 +118,7 @@ async fn evict(
 /// replica uses.
 async fn find_chunks(
     context: &Context,
-    led: &Led,
+    led: &LedPartition,
     check: &EvictionCheck,
     store: &Store,
 ) -> Result<Vec<Finding>, String> {

@@ -55,10 +55,10 @@ impl<'a> Flush<'a> {
             .all()
             .into_iter()
             .filter_map(|partition| {
-                let is_meant = topics.is_none_or(|topics| topics.contains(&partition.key().0));
+                let is_selected = topics.is_none_or(|topics| topics.contains(&partition.key().0));
                 partition
                     .led_since()
-                    .filter(|_| is_meant && partition.is_backed_up())?;
+                    .filter(|_| is_selected && partition.is_backed_up())?;
                 let positions = partition.positions(None).ok()?;
                 Some(Goal {
                     partition,
@@ -92,7 +92,7 @@ impl<'a> Flush<'a> {
             return Some(format!("{} is still being uploaded", goal.partition.name()));
         }
         let Some(topics) = self.topics else {
-            let is_stored = self.remote.facts.lock().round() >= Some(self.began);
+            let is_stored = self.remote.backup_state.lock().round() >= Some(self.began);
             return (!is_stored).then(|| {
                 "the groups' offsets, the catalog or the index are not stored yet".to_owned()
             });
@@ -115,7 +115,7 @@ impl<'a> Flush<'a> {
         let mut progress = None;
         while let Some(outstanding) = self.outstanding() {
             if progress.is_none() {
-                remote.facts.lock().is_round_requested = true;
+                remote.backup_state.lock().is_round_requested = true;
             }
             remote.wake.notify_one();
             let stored = remote.requests.stored.load(Relaxed);
@@ -152,7 +152,7 @@ impl Remote {
         topics: Option<&BTreeSet<TopicId>>,
         limit: Duration,
     ) -> Result<(), Unflushed> {
-        if self.facts.lock().started.is_none() {
+        if self.backup_state.lock().started.is_none() {
             return Err(Unflushed::Failed("its backup has not started".to_owned()));
         }
         Flush::new(self, topics).wait(limit, true).await
@@ -160,7 +160,7 @@ impl Remote {
 
     /// Like [`Self::flush`] of everything, but a store that hangs delays the shutdown only briefly.
     pub(crate) async fn flush_before_stop(&self) {
-        if self.facts.lock().started.is_some()
+        if self.backup_state.lock().started.is_some()
             && let Err(reason) = Flush::new(self, None).wait(STOP_MAX, false).await
         {
             tracing::warn!(event = "remote_stop_incomplete", %reason, "stopping before the backup has everything");

@@ -34,7 +34,7 @@ pub(super) async fn run(context: &Context) {
             continue;
         };
         let mut led = context.remote.all_led();
-        let is_writing = context.remote.facts.lock().is_writing(awaited.began);
+        let is_writing = context.remote.backup_state.lock().is_writing(awaited.began);
         let is_busy = is_writing
             || (led.iter()).any(|led| led.lock().upload.is_working_towards(awaited.sampled));
         let Some(sampled) = context.rounds.lock().begin_index(context.now(), is_busy) else {
@@ -56,8 +56,9 @@ pub(super) async fn run(context: &Context) {
             rounds.on_index_written(context.now(), written);
             (rounds.indexed(), rounds.error().map(str::to_owned))
         };
-        let mut facts = context.remote.facts.lock();
-        (facts.indexed_round, facts.index_error) = (round.map(|round| round.began), error);
+        let mut backup_state = context.remote.backup_state.lock();
+        (backup_state.indexed_round, backup_state.index_error) =
+            (round.map(|round| round.began), error);
     }
 }
 
@@ -71,9 +72,12 @@ impl IndexWriter {
         let archive = &context.archive;
         let folder = Folder::Node(context.node.config.node_id);
         let (catalog, lists) = {
-            let facts = context.remote.facts.lock();
-            let snapshots = facts.snapshots.iter().map(|(id, version)| (*id, *version));
-            (facts.catalog, (snapshots.collect(), partitions))
+            let backup_state = context.remote.backup_state.lock();
+            let snapshots = backup_state
+                .snapshots
+                .iter()
+                .map(|(id, version)| (*id, *version));
+            (backup_state.catalog, (snapshots.collect(), partitions))
         };
         if self.newest.is_none() {
             self.newest = archive.versions_with_copies(folder).await?.pop_last();

@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(super) struct Lane {
     active: Arc<Semaphore>,
     stalled: Arc<Semaphore>,
-    patience: Duration,
+    overdue_after: Duration,
 }
 
 /// The sizes of a lane's two pools, in units of slot weight.
@@ -24,16 +24,16 @@ pub(super) struct Limits {
 pub(super) struct Slot {
     active: OwnedSemaphorePermit,
     stalled: Arc<Semaphore>,
-    patience: Duration,
+    overdue_after: Duration,
 }
 
 impl Lane {
     /// Creates a lane in which a request is overdue after `overdue_after`.
-    pub(super) fn new(limits: Limits, patience: Duration) -> Self {
+    pub(super) fn new(limits: Limits, overdue_after: Duration) -> Self {
         Self {
             active: Arc::new(Semaphore::new(limits.active as usize)),
             stalled: Arc::new(Semaphore::new(limits.stalled as usize)),
-            patience,
+            overdue_after,
         }
     }
 
@@ -41,7 +41,7 @@ impl Lane {
         Slot {
             active,
             stalled: Arc::clone(&self.stalled),
-            patience: self.patience,
+            overdue_after: self.overdue_after,
         }
     }
 
@@ -75,7 +75,7 @@ impl Slot {
         let mut requests = Box::pin(requests);
         let weight = self.active.num_permits();
         let moved = async {
-            tokio::time::sleep(self.patience).await;
+            tokio::time::sleep(self.overdue_after).await;
             let weight = u32::try_from(weight).unwrap_or(u32::MAX);
             self.stalled.acquire_many(weight).await
         };

@@ -15,7 +15,7 @@ use super::upload;
 use crate::metadata::quorum::LEADER_CONTACT_TIMEOUT;
 use crate::replica::partition::{Partition, Positions};
 
-pub(super) struct Led {
+pub(super) struct LedPartition {
     pub(super) partition: Arc<Partition>,
     /// The first of the consecutive leader epochs that this node has led.
     pub(super) since: LeaderEpoch,
@@ -30,7 +30,7 @@ pub(super) struct Machines {
     pub(super) sweep: SweepSchedule,
 }
 
-impl Led {
+impl LedPartition {
     /// Returns `None` unless this node leads the partition and backs it up.
     pub(super) fn new(context: &Context, partition: Arc<Partition>) -> Option<Self> {
         let since = partition.led_since()?;
@@ -109,14 +109,16 @@ fn view(context: &Context, partition: &Partition, since: LeaderEpoch) -> Option<
     };
     let (retention_ms, retention_bytes) = partition.retention();
     let obstacle = match positions {
-        Some(_) => store.and_then(|id| context.remote.facts.lock().store_ids.check(id).err()),
+        Some(_) => {
+            store.and_then(|id| context.remote.backup_state.lock().store_ids.check(id).err())
+        }
         None => Some("its log is offline".to_owned()),
     };
     Some(PartitionView {
         now: context.now(),
         wall,
         trusted_wall: context.node.env.clock.trusted_wall(),
-        is_swept: context.remote.facts.lock().is_swept,
+        is_swept: context.remote.backup_state.lock().is_swept,
         log: LogView {
             start: offsets.log_start,
             end: offsets.log_end,

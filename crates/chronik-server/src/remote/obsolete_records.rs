@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn only_aborted_records_and_those_before_a_committed_one_of_their_key_are_removed() {
+    fn only_aborted_and_superseded_records_are_removed() {
         let piece = batches(0, "abcd e +f");
         let mut obsolete = ObsoleteRecords::among(piece.clone()).unwrap();
         for read in [piece, batches(6, "+b abort ae +c commit +d")] {

@@ -155,12 +155,12 @@ impl OffsetsWriter {
             );
         }
         let snapshots = snapshots.into_iter().collect_btree();
-        let mut facts = context.remote.facts.lock();
-        facts.offsets_round = facts.offsets_round.max(round);
-        facts.offsets_error = error;
-        if facts.snapshots != snapshots {
-            facts.snapshots = snapshots;
-            drop(facts);
+        let mut backup_state = context.remote.backup_state.lock();
+        backup_state.offsets_round = backup_state.offsets_round.max(round);
+        backup_state.offsets_error = error;
+        if backup_state.snapshots != snapshots {
+            backup_state.snapshots = snapshots;
+            drop(backup_state);
             context.on_index_changed();
         }
     }

@@ -43,7 +43,7 @@ pub(crate) struct StoredLog<'a> {
 /// log.
 pub(super) struct StoredBatches {
     pub(super) read: LogRead,
-    witnesses: Vec<(Offset, LeaderEpoch)>,
+    later_epochs: Vec<(Offset, LeaderEpoch)>,
 }
 
 impl Remote {
@@ -82,13 +82,12 @@ impl<'a> StoredLog<'a> {
         let requests = async {
             tokio::try_join!(biased; archive.store_ids(), archive.newest_intact_manifest(key))
         };
-        let (ids, manifest) =
-            in_time(requests, Offset::ZERO)
-                .await
-                .map_err(|error| match error {
-                    StoreError::Unavailable(reason) => reason,
-                    StoreError::Damaged { .. } => "its listing is damaged".to_owned(),
-                })?;
+        let (ids, manifest) = with_timeout(requests, Offset::ZERO)
+            .await
+            .map_err(|error| match error {
+                StoreError::Unavailable(reason) => reason,
+                StoreError::Damaged { .. } => "its listing is damaged".to_owned(),
+            })?;
         if ids.least().is_none() {
             return Err(
                 "it has no backup of this cluster; check chronik.remote.url and its mount"
@@ -182,7 +181,7 @@ impl<'a> StoredLog<'a> {
         };
         let stored = self.read(offsets, bytes_max).await?;
         Ok(stored
-            .filter(|stored| stored.witnesses.iter().any(is_in_log))
+            .filter(|stored| stored.later_epochs.iter().any(is_in_log))
             .map(|stored| stored.read))
     }
 
@@ -216,7 +215,7 @@ impl<'a> StoredLog<'a> {
         let end = offsets.end.min(self.manifest.end());
         let mut batches = BytesMut::new();
         let mut next = offsets.start;
-        let mut witnesses = Vec::new();
+        let mut later_epochs = Vec::new();
         let mut span_bytes = SPAN_BYTES.min(bytes_max as u64);
         while next < end && batches.len() < bytes_max {
             let (span, span_end) = match self.read_span(next, span_bytes).await {
@@ -233,9 +232,9 @@ impl<'a> StoredLog<'a> {
                 let last = Offset::new(header.next_offset() - 1);
                 if last >= next && last < end {
                     batches.extend_from_slice(&span[at..at + header.size()]);
-                    witnesses.clear();
+                    later_epochs.clear();
                 }
-                witnesses.push((last, LeaderEpoch::new(header.partition_leader_epoch)));
+                later_epochs.push((last, LeaderEpoch::new(header.partition_leader_epoch)));
             }
             next = span_end.min(end);
         }
@@ -249,12 +248,12 @@ impl<'a> StoredLog<'a> {
             .manifest
             .entries()
             .filter(|entry| entry.end >= next_offset);
-        witnesses.extend(later.map(|entry| (entry.end.plus(-1), entry.last_epoch)));
+        later_epochs.extend(later.map(|entry| (entry.end.plus(-1), entry.last_epoch)));
         let read = LogRead {
             batches: batches.freeze(),
             next_offset,
         };
-        Ok(Some(StoredBatches { read, witnesses }))
+        Ok(Some(StoredBatches { read, later_epochs }))
     }
 
     /// Whether the producer's transaction that is open at this offset was aborted. The store has only completed
@@ -264,13 +263,13 @@ impl<'a> StoredLog<'a> {
         producer: ProducerId,
         offset: Offset,
     ) -> Result<bool, StoreError> {
-        let chunk = in_time(
+        let chunk = with_timeout(
             self.archive.find_chunk_at(self.key, &self.manifest, offset),
             offset,
         )
         .await?;
         let chunk = chunk.ok_or(StoreError::Damaged { next: offset })?;
-        let index = in_time(self.archive.chunk_index(self.key, &chunk), offset).await?;
+        let index = with_timeout(self.archive.chunk_index(self.key, &chunk), offset).await?;
         Ok(index.aborted().find(producer, offset).is_some())
     }
 
@@ -278,19 +277,19 @@ impl<'a> StoredLog<'a> {
     /// begins.
     async fn read_span(&self, from: Offset, bytes: u64) -> Result<(Bytes, Offset), StoreError> {
         let end = self.manifest.end();
-        let chunk = in_time(
+        let chunk = with_timeout(
             self.archive.find_chunk_at(self.key, &self.manifest, from),
             end,
         )
         .await?;
         let chunk = chunk.ok_or(StoreError::Damaged { next: end })?;
-        let index = in_time(self.archive.chunk_index(self.key, &chunk), chunk.end).await?;
+        let index = with_timeout(self.archive.chunk_index(self.key, &chunk), chunk.end).await?;
         let span = index.span(from, bytes);
         if span.end <= from {
             return Err(StoreError::Damaged { next: chunk.end });
         }
         Ok((
-            in_time(self.archive.read_span(&index, &span), span.end).await?,
+            with_timeout(self.archive.read_span(&index, &span), span.end).await?,
             span.end,
         ))
     }
@@ -298,7 +297,7 @@ impl<'a> StoredLog<'a> {
 
 /// Runs a request with a timeout. `next` is the offset after the requested records, which is reported if they are
 /// damaged.
-async fn in_time<T>(
+async fn with_timeout<T>(
     request: impl Future<Output = Result<T, ArchiveError>>,
     next: Offset,
 ) -> Result<T, StoreError> {

@@ -25,7 +25,7 @@ const NAMES_MAX: usize = 1_000;
 /// The results of the backup's node-level loops, shared between those loops and with the status. No other lock is taken
 /// while this state is locked.
 #[derive(Default)]
-pub(super) struct Facts {
+pub(super) struct BackupState {
     /// When the backup task started.
     pub(super) started: Option<Timestamp>,
     /// When the task last checked for new partitions.
@@ -67,7 +67,7 @@ pub(super) struct Facts {
     pub(super) sweep_error: Option<String>,
 }
 
-impl Facts {
+impl BackupState {
     /// The start time of the last round whose group offsets, catalog and index are stored.
     pub(super) fn round(&self) -> Option<Timestamp> {
         let written = (self.catalog_round.min(self.offsets_round)).min(self.indexed_round);
@@ -91,20 +91,21 @@ pub(super) struct Errors {
 impl Remote {
     pub(super) fn errors(&self) -> Errors {
         let mut errors = {
-            let facts = self.facts.lock();
+            let backup_state = self.backup_state.lock();
             let uploads = [
-                &facts.store_error,
-                &facts.index_error,
-                &facts.catalog_error,
-                &facts.offsets_error,
+                &backup_state.store_error,
+                &backup_state.index_error,
+                &backup_state.catalog_error,
+                &backup_state.offsets_error,
             ];
             Errors {
                 upload: uploads.into_iter().flatten().next().cloned(),
                 eviction: None,
-                sweep: (facts.mark_error.clone()).or_else(|| facts.sweep_error.clone()),
+                sweep: (backup_state.mark_error.clone())
+                    .or_else(|| backup_state.sweep_error.clone()),
             }
         };
-        let is_swept = self.facts.lock().is_swept;
+        let is_swept = self.backup_state.lock().is_swept;
         for led in self.all_led() {
             let machines = led.lock();
             for (first, own) in [
@@ -152,8 +153,13 @@ impl Remote {
         let mut partitions = node.replicas.all();
         partitions.retain(|partition| partition.is_backed_up() && partition.led_since().is_some());
         let (store_id, round, started, scanned) = {
-            let facts = self.facts.lock();
-            (facts.store_id, facts.round(), facts.started, facts.scanned)
+            let backup_state = self.backup_state.lock();
+            (
+                backup_state.store_id,
+                backup_state.round(),
+                backup_state.started,
+                backup_state.scanned,
+            )
         };
         let mut status = NodeBackup {
             node_id: config.node_id.get(),
@@ -205,10 +211,10 @@ impl Remote {
     pub(super) fn uncataloged<'a>(&self, image: &'a MetadataImage) -> BTreeSet<&'a str> {
         let mut names = BTreeSet::new();
         if self.node.controller.current_leader() == Some(self.node.config.node_id) {
-            let facts = self.facts.lock();
+            let backup_state = self.backup_state.lock();
             let topics = image.topics().filter(|topic| {
                 image.is_backed_up(&topic.name)
-                    && facts.cataloged.get(&topic.id) != Some(&topic.partition_count())
+                    && backup_state.cataloged.get(&topic.id) != Some(&topic.partition_count())
             });
             names.extend(topics.map(|topic| topic.name.as_str()));
         }
@@ -228,13 +234,13 @@ impl Remote {
         let help = "1 if the last attempt at an upload, an eviction or a read of evicted records or the last two sweeps have failed, or topics are tiered and this node has no store.";
         scrape.gauge("remote_failing", help, u64::from(is_failing));
         let Some(status) = status else { return };
-        let help = "Age of the oldest record that this node leads and the backup lacks, at most.";
+        let help = "Upper bound on the age of the oldest record that is not backed up, in the partitions that this node leads.";
         scrape.gauge("remote_lag_seconds", help, status.lag_ms as f64 / 1000.0);
         let help = "Committed offsets that this node leads and the backup lacks.";
         scrape.gauge("remote_lag_offsets", help, status.lag_offsets);
         let help = "1 if the backup is more than two intervals behind.";
         scrape.gauge("remote_behind", help, u64::from(status.behind));
-        let help = "Partitions that have lately lost records which the backup still has.";
+        let help = "Partitions that have recently lost records which the backup still has.";
         let shortened = status.shortened_partitions.len();
         scrape.gauge("remote_partitions_shortened", help, shortened);
         let requests = &self.requests;

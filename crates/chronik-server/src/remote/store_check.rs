@@ -14,7 +14,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(1);
 /// Checks the store in each round, until the task is aborted. Nothing is uploaded before the first successful check.
 pub(super) async fn run(context: &Context) {
     let mut ticks = context.subscribe();
-    let facts = &context.remote.facts;
+    let backup_state = &context.remote.backup_state;
     let mut backoff = Backoff::for_interval(context.settings.interval);
     let mut checked = None;
     loop {
@@ -24,10 +24,10 @@ pub(super) async fn run(context: &Context) {
         }
         let result = Box::pin(check(context)).await;
         checked = backoff.note(context.now(), result).map(|()| tick);
-        let mut facts = facts.lock();
-        facts.store_error = backoff.error().map(str::to_owned);
-        if checked.is_some() && facts.store_changes == tick.store_changes {
-            facts.checked_round = Some(tick.round);
+        let mut backup_state = backup_state.lock();
+        backup_state.store_error = backoff.error().map(str::to_owned);
+        if checked.is_some() && backup_state.store_changes == tick.store_changes {
+            backup_state.checked_round = Some(tick.round);
         }
     }
 }
@@ -39,7 +39,7 @@ async fn check(context: &Context) -> Result<(), ArchiveError> {
     let mut stored = remote.all_led();
     stored.retain(|led| led.lock().upload.has_manifest());
     let (mut ids, topics) = tokio::try_join!(biased; read_ids(), hedged(|| archive.topics()))?;
-    let known = remote.facts.lock().store_id;
+    let known = remote.backup_state.lock().store_id;
     if known.is_some_and(|id| ids.check(id).is_ok()) {
         // This is checked here because an idle partition would not notice that its topic's objects were removed.
         stored.retain(|led| !topics.contains(&led.partition_key().0.get()));
@@ -53,15 +53,15 @@ async fn check(context: &Context) -> Result<(), ArchiveError> {
             hedged(|| archive.read_id(id)).await?;
         }
         // Publishing the new ids makes tiered partitions stop uploading at once.
-        remote.facts.lock().store_ids = ids;
+        remote.backup_state.lock().store_ids = ids;
         tokio::time::sleep(context.settings.interval.min(SETTLE_MAX)).await;
         ids = read_ids().await?;
         if known.is_some() {
             forget_store(context, &ids);
         }
     }
-    let mut facts = remote.facts.lock();
-    (facts.store_id, facts.store_ids) = (ids.least(), ids);
+    let mut backup_state = remote.backup_state.lock();
+    (backup_state.store_id, backup_state.store_ids) = (ids.least(), ids);
     Ok(())
 }
 
@@ -72,9 +72,9 @@ fn forget_store(context: &Context, ids: &StoreIds) {
         machines.upload.forget_store();
         machines.sweep.forget_store();
     }
-    let mut facts = context.remote.facts.lock();
-    facts.store_changes += 1;
-    (facts.marked, facts.catalog) = (None, None);
-    facts.snapshots.clear();
-    facts.cataloged.clear();
+    let mut backup_state = context.remote.backup_state.lock();
+    backup_state.store_changes += 1;
+    (backup_state.marked, backup_state.catalog) = (None, None);
+    backup_state.snapshots.clear();
+    backup_state.cataloged.clear();
 }

@@ -43,7 +43,7 @@ pub(super) async fn run(context: &Context) {
     loop {
         jobs.run_during(ticks.next()).await;
         let image = context.node.image();
-        let store = context.remote.facts.lock().store_id;
+        let store = context.remote.backup_state.lock().store_id;
         let Some(store) = store.filter(|_| context.is_controller()) else {
             (unmarked, applied) = (BTreeMap::new(), None);
             continue;

@@ -13,7 +13,7 @@ use chronik_types::{ChronikVersion, CollectBTree, Instant};
 
 use super::context::{Context, Tick};
 use super::jobs::Jobs;
-use super::led::Led;
+use super::led::LedPartition;
 use super::logged_failure::{Change, LoggedFailure};
 use super::offsets::OffsetsWriter;
 use super::{Remote, catalog, eviction, index, store_check, store_marks, sweep, upload};
@@ -32,7 +32,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
         return;
     };
     let context = &Context::new(Arc::clone(&remote), archive.clone());
-    remote.facts.lock().started = Some(context.wall());
+    remote.backup_state.lock().started = Some(context.wall());
     tracing::info!(event = "remote_backup_started", url = %store.url, "backing up topics and group offsets");
     tokio::join!(
         biased;
@@ -57,9 +57,13 @@ async fn supervise(context: &Context) {
         follow_settings(context);
         remote.maintain_reader(&jobs);
         let (has_id, store_changes, is_requested) = {
-            let mut facts = remote.facts.lock();
-            let is_requested = std::mem::take(&mut facts.is_round_requested);
-            (facts.store_id.is_some(), facts.store_changes, is_requested)
+            let mut backup_state = remote.backup_state.lock();
+            let is_requested = std::mem::take(&mut backup_state.is_round_requested);
+            (
+                backup_state.store_id.is_some(),
+                backup_state.store_changes,
+                is_requested,
+            )
         };
         if is_requested {
             context.rounds.lock().restart();
@@ -108,11 +112,11 @@ fn follow_settings(context: &Context) {
     context.pace.set_rate(uploads);
     context.remote.reader.pace.set_rate(downloads);
     let is_swept = context.horizon().is_some();
-    context.remote.facts.lock().is_swept = is_swept;
+    context.remote.backup_state.lock().is_swept = is_swept;
 }
 
 /// Updates the set of partitions that this node leads and backs up, and returns it.
-fn follow_leaders(context: &Context) -> Vec<Arc<Led>> {
+fn follow_leaders(context: &Context) -> Vec<Arc<LedPartition>> {
     let known = context.remote.led.lock().clone();
     let led = context
         .node
@@ -121,8 +125,9 @@ fn follow_leaders(context: &Context) -> Vec<Arc<Led>> {
         .into_iter()
         .filter_map(|partition| {
             let since = partition.led_since()?;
-            let is_same =
-                |led: &&Arc<Led>| Arc::ptr_eq(&led.partition, &partition) && led.since == since;
+            let is_same = |led: &&Arc<LedPartition>| {
+                Arc::ptr_eq(&led.partition, &partition) && led.since == since
+            };
             match known.get(&partition.key()).filter(is_same) {
                 // A running upload keeps its entry, so that one leader never runs two uploads of a partition, even if
                 // the topic's backup is turned off and on again.
@@ -130,7 +135,7 @@ fn follow_leaders(context: &Context) -> Vec<Arc<Led>> {
                     Some(Arc::clone(led))
                 }
                 Some(_) => None,
-                None => Led::new(context, partition).map(Arc::new),
+                None => LedPartition::new(context, partition).map(Arc::new),
             }
         });
     let led: Vec<_> = led.collect();
@@ -187,7 +192,7 @@ fn check_partitions<'a>(context: &'a Context, jobs: &Jobs<'a>, is_round: bool) {
     if !evictions.is_empty() {
         jobs.start(eviction::run(context, evictions));
     }
-    context.remote.facts.lock().scanned = Some(scanned);
+    context.remote.backup_state.lock().scanned = Some(scanned);
 }
 
 /// The failures that have been logged and have not ended yet.
@@ -206,7 +211,7 @@ impl Reported {
                 tracing::warn!(event = "remote_upload_failed", %error, "cannot upload to the backup; retrying");
             }
             Some(Change::Recovered) => {
-                remote.facts.lock().recoveries += 1;
+                remote.backup_state.lock().recoveries += 1;
                 (remote.all_led().iter()).for_each(|led| led.lock().sweep.on_store_recovered());
                 tracing::info!(
                     event = "remote_upload_recovered",

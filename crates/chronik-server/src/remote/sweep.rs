@@ -19,7 +19,7 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::SemaphorePermit;
 
 use super::context::Context;
-use super::led::Led;
+use super::led::LedPartition;
 use crate::metadata::quorum::LEADER_CONTACT_TIMEOUT;
 
 const TOPICS_AT_ONCE: usize = 4;
@@ -33,7 +33,7 @@ pub(super) fn log_failure(error: &str) {
 /// The horizon up to which this node may delete now. Its mark has been stored, or the store has refused it.
 pub(super) fn marked_horizon(context: &Context) -> Option<Horizon> {
     let horizon = context.horizon()?;
-    let time = context.remote.facts.lock().marked?;
+    let time = context.remote.backup_state.lock().marked?;
     (time <= horizon.time).then_some(Horizon { time, ..horizon })
 }
 
@@ -65,7 +65,7 @@ impl PerHorizon {
         work: impl Future<Output = Result<(), ArchiveError>>,
     ) -> bool {
         let now = context.now();
-        let recoveries = context.remote.facts.lock().recoveries;
+        let recoveries = context.remote.backup_state.lock().recoveries;
         let has_recovered = std::mem::replace(&mut self.recoveries, recoveries) != recoveries;
         let is_paused = now < self.not_before || self.backoff.is_paused(now);
         if self.done == Some(due) || (is_paused && !(has_recovered && self.backoff.failures() > 0))
@@ -107,11 +107,12 @@ async fn mark(context: &Context) {
             };
             let due = (horizon.time, tick.store_changes);
             if marks.run_if_due(context, due, put).await || is_refused {
-                let mut facts = context.remote.facts.lock();
-                facts.marked = (facts.store_changes == tick.store_changes).then_some(horizon.time);
+                let mut backup_state = context.remote.backup_state.lock();
+                backup_state.marked =
+                    (backup_state.store_changes == tick.store_changes).then_some(horizon.time);
             }
         }
-        context.remote.facts.lock().mark_error = horizon.and_then(|_| marks.error());
+        context.remote.backup_state.lock().mark_error = horizon.and_then(|_| marks.error());
     }
 }
 
@@ -134,7 +135,7 @@ async fn sweep_cluster(context: &Context) {
                 .run_if_due(context, (horizon.time, tick.store_changes), work)
                 .await;
         }
-        context.remote.facts.lock().sweep_error = horizon.and_then(|_| sweeps.error());
+        context.remote.backup_state.lock().sweep_error = horizon.and_then(|_| sweeps.error());
     }
 }
 
@@ -155,7 +156,13 @@ async fn delete_topics(
     horizon: Horizon,
 ) -> Result<(), ArchiveError> {
     let mut topics = sweep.expired_topics().await?;
-    let unrecorded = context.remote.facts.lock().unrecorded.clone().into_iter();
+    let unrecorded = context
+        .remote
+        .backup_state
+        .lock()
+        .unrecorded
+        .clone()
+        .into_iter();
     topics.extend(unrecorded.filter_map(|(id, deleted)| (deleted < horizon.time).then_some(id)));
     topics.sort();
     topics.dedup();
@@ -198,7 +205,7 @@ async fn turn_if_large<'a>(
 }
 
 /// Sweeps one partition, after its schedule has marked a sweep as started.
-pub(super) async fn partition(context: &Context, led: Arc<Led>, horizon: Horizon) {
+pub(super) async fn partition(context: &Context, led: Arc<LedPartition>, horizon: Horizon) {
     let end = Box::pin(examine_and_delete(context, &led, horizon)).await;
     let end = end.map_err(|error| error.to_string());
     led.lock().sweep.on_ended(context.now(), end);
@@ -206,7 +213,7 @@ pub(super) async fn partition(context: &Context, led: Arc<Led>, horizon: Horizon
 
 async fn examine_and_delete(
     context: &Context,
-    led: &Led,
+    led: &LedPartition,
     horizon: Horizon,
 ) -> Result<SweepEnd, ArchiveError> {
     let node = &context.node;

@@ -15,7 +15,7 @@ use chronik_variants::BrokenVariant;
 
 use super::context::Context;
 use super::jobs::Jobs;
-use super::led::{Led, Machines};
+use super::led::{LedPartition, Machines};
 use crate::replica::partition::Positions;
 
 /// The offset up to which records are uploaded.
@@ -30,7 +30,7 @@ pub(super) fn stable_end(positions: Positions) -> Offset {
 pub(super) fn start_main<'a>(
     context: &'a Context,
     jobs: &Jobs<'a>,
-    led: &Arc<Led>,
+    led: &Arc<LedPartition>,
     machines: &mut Machines,
     view: &PartitionView,
 ) {
@@ -43,7 +43,7 @@ pub(super) fn start_main<'a>(
 pub(super) fn start_replacement<'a>(
     context: &'a Context,
     jobs: &Jobs<'a>,
-    led: &Arc<Led>,
+    led: &Arc<LedPartition>,
     machines: &mut Machines,
     view: &PartitionView,
 ) {
@@ -53,7 +53,7 @@ pub(super) fn start_replacement<'a>(
 }
 
 fn next_main_step(
-    led: &Led,
+    led: &LedPartition,
     machines: &mut Machines,
     view: &PartitionView,
 ) -> Option<(Track, Step)> {
@@ -62,7 +62,7 @@ fn next_main_step(
 }
 
 /// Runs steps until the upload has no further step. Each step waits for its own slot, so partitions take turns.
-async fn run(context: &Context, led: Arc<Led>, first: (Track, Step)) {
+async fn run(context: &Context, led: Arc<LedPartition>, first: (Track, Step)) {
     let led = &*led;
     let mut next = Some(first);
     while let Some((track, step)) = next {
@@ -91,7 +91,7 @@ async fn run(context: &Context, led: Arc<Led>, first: (Track, Step)) {
     }
 }
 
-pub(super) fn carry_out(context: &Context, led: &Led, effect: Effect) {
+pub(super) fn carry_out(context: &Context, led: &LedPartition, effect: Effect) {
     let partition = &led.partition;
     match effect {
         Effect::Newest(manifest) => partition.set_manifest(led.since, manifest),
@@ -112,7 +112,7 @@ pub(super) fn carry_out(context: &Context, led: &Led, effect: Effect) {
 #[derive(Clone, Copy)]
 struct Job<'a> {
     context: &'a Context,
-    led: &'a Led,
+    led: &'a LedPartition,
     track: Track,
 }
 

@@ -245,7 +245,7 @@ mod tests {
     use crate::replica::partition::CurrentLeader;
 
     #[test]
-    fn a_newer_image_helps_who_is_ahead_of_this_node_and_nobody_else() {
+    fn only_errors_that_newer_metadata_can_fix_count_as_outdated() {
         let leader = CurrentLeader {
             node: None,
             epoch: chronik_types::LeaderEpoch::new(3),
@@ -261,7 +261,10 @@ mod tests {
             EpochRefused::Fenced,
             leader
         )));
-        assert!(!may_help(PartitionError::Offline), "its log stays damaged");
+        assert!(
+            !may_help(PartitionError::Offline),
+            "newer metadata cannot repair a damaged log"
+        );
         assert!(!may_be_outdated(ErrorCode::None.code()));
     }
 

@@ -42,7 +42,7 @@ const CHECKSUM_KEY: TopicIdPartition = (TopicId::new(Uuid::ZERO), PartitionId::n
 const FILE_BYTES_MAX: usize = 128 << 20;
 
 /// A high watermark, and the leader epoch of the record before it.
-type Known = (Offset, LeaderEpoch);
+type CheckpointEntry = (Offset, LeaderEpoch);
 
 /// The checkpoint of this node's high watermarks.
 pub(crate) struct HighWatermarks {
@@ -51,7 +51,7 @@ pub(crate) struct HighWatermarks {
     /// `replica.high.watermark.checkpoint.interval.ms`
     interval: Duration,
     /// The entries that were read at startup, until their partitions have taken them.
-    before: Mutex<BTreeMap<TopicIdPartition, Known>>,
+    before: Mutex<BTreeMap<TopicIdPartition, CheckpointEntry>>,
     /// Held from reading the high watermarks until the file is written, because at shutdown `keep` may still be writing
     /// older values.
     writing: Mutex<()>,
@@ -143,7 +143,7 @@ impl HighWatermarks {
     }
 
     /// The current high watermarks, and the checkpointed ones of partitions that have none yet.
-    fn known(&self, replicas: &ReplicaManager) -> BTreeMap<TopicIdPartition, Known> {
+    fn known(&self, replicas: &ReplicaManager) -> BTreeMap<TopicIdPartition, CheckpointEntry> {
         let before = self.before.lock();
         let mut known = before.clone();
         drop(before);
@@ -159,7 +159,7 @@ impl HighWatermarks {
 
     /// Replaces the file with the result of `collect`, which runs under the lock so that the last writer has the newest
     /// values.
-    fn replace(&self, collect: impl FnOnce() -> BTreeMap<TopicIdPartition, Known>) {
+    fn replace(&self, collect: impl FnOnce() -> BTreeMap<TopicIdPartition, CheckpointEntry>) {
         let _turn = self.writing.lock();
         let text = format(&collect());
         let write = || {
@@ -177,7 +177,7 @@ impl HighWatermarks {
     }
 }
 
-fn format(known: &BTreeMap<TopicIdPartition, Known>) -> String {
+fn format(known: &BTreeMap<TopicIdPartition, CheckpointEntry>) -> String {
     let mut lines = String::new();
     for ((topic, partition), (offset, epoch)) in known {
         lines += &format!("{topic} {partition} {offset} {epoch}\n");
@@ -188,18 +188,19 @@ fn format(known: &BTreeMap<TopicIdPartition, Known>) -> String {
 }
 
 /// Parses the checkpoint. Returns `None` unless the file is complete, intact and of this version.
-fn parse(file: &[u8]) -> Option<BTreeMap<TopicIdPartition, Known>> {
+fn parse(file: &[u8]) -> Option<BTreeMap<TopicIdPartition, CheckpointEntry>> {
     let text = std::str::from_utf8(file).ok()?.strip_suffix('\n')?;
     let (version, rest) = text.split_once('\n')?;
     let (count, lines) = rest.split_once('\n').unwrap_or((rest, ""));
-    let known: Option<BTreeMap<TopicIdPartition, Known>> = lines.lines().map(parse_line).collect();
+    let known: Option<BTreeMap<TopicIdPartition, CheckpointEntry>> =
+        lines.lines().map(parse_line).collect();
     let mut known = known?;
     let is_whole = version == VERSION && count.parse() == Ok(known.len());
     let has_checksum = known.remove(&CHECKSUM_KEY).is_some();
     (is_whole && (!has_checksum || format(&known).as_bytes() == file)).then_some(known)
 }
 
-fn parse_line(line: &str) -> Option<(TopicIdPartition, Known)> {
+fn parse_line(line: &str) -> Option<(TopicIdPartition, CheckpointEntry)> {
     let mut words = line.split(' ');
     let topic = TopicId::new(words.next()?.parse().ok()?);
     let partition = PartitionId::new(words.next()?.parse().ok()?);
@@ -222,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_reads_back_and_a_part_of_it_does_not() {
+    fn a_checkpoint_round_trips_and_a_truncated_one_is_rejected() {
         let known = |partition, offset, epoch| {
             let topic = TopicId::new(Uuid::from_bytes([7; 16]));
             let known = (Offset::new(offset), LeaderEpoch::new(epoch));
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn who_writes_the_file_finds_in_it_what_the_writer_before_saw() {
+    fn concurrent_writers_collect_and_write_the_checkpoint_one_at_a_time() {
         let dir = tempfile::tempdir().unwrap();
         let env = Env {
             disk: Arc::new(RealDisk::new()),

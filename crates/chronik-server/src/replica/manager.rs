@@ -216,7 +216,7 @@ impl ReplicaManager {
         }
         // This comes after the role changes, because it waits for the disk and producers are waiting for the new roles.
         if broker_epoch.is_some() {
-            self.give_up_moved(&changed, was_present).await;
+            self.remove_reassigned(&changed, was_present).await;
         }
         if !delta.brokers.is_empty() {
             for partition in self.all() {

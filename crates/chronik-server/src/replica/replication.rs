@@ -146,7 +146,7 @@ impl Replication {
 
     /// Returns the brokers that may join an ISR of one member. They include slow brokers, because a slow second replica
     /// is better than none.
-    pub(crate) fn second_copy_brokers(&self, topic: &TopicName) -> LiveBrokers {
+    pub(crate) fn second_replica_brokers(&self, topic: &TopicName) -> LiveBrokers {
         let mut brokers = self.isr_eligible_brokers(topic);
         for (node, broker_epoch) in self.slow.read().iter() {
             Arc::make_mut(&mut brokers).insert(*node, *broker_epoch);

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_reads_from_the_device_take_turns_and_only_after_a_slow_commit_beside_them() {
+    async fn only_device_reads_take_turns_and_only_after_a_concurrent_slow_commit() {
         let (throttle, commit) = throttle(None);
         assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 10);
         throttle.note_write(throttle.clock.now());

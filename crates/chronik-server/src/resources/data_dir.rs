@@ -24,7 +24,7 @@ pub const DISK_FORMAT: u32 = 1;
 
 const FILE: &str = "meta.properties";
 /// The entries that filesystems, storage servers and desktops put into a directory that is otherwise empty.
-const OF_THE_SYSTEM: [&str; 7] = [
+const SYSTEM_ENTRIES: [&str; 7] = [
     "lost+found",
     ".snapshot",
     ".snapshots",
@@ -168,11 +168,11 @@ impl DataDir {
                 "it is missing".to_owned(),
             ));
         }
-        let ours = |name: &str| {
-            matches!(name, ".lock" | "meta.properties.tmp") || OF_THE_SYSTEM.contains(&name)
+        let is_expected = |name: &str| {
+            matches!(name, ".lock" | "meta.properties.tmp") || SYSTEM_ENTRIES.contains(&name)
         };
-        if let Some(stranger) = entries.into_iter().find(|entry| !ours(&entry.name)) {
-            return Err(DataDirError::Foreign(path.to_owned(), stranger.name));
+        if let Some(foreign) = entries.into_iter().find(|entry| !is_expected(&entry.name)) {
+            return Err(DataDirError::Foreign(path.to_owned(), foreign.name));
         }
         let cluster_id = is_alone.then(|| ClusterId::new(env.rng.uuid()));
         let directory_id = DirectoryId::new(env.rng.uuid());
@@ -248,10 +248,10 @@ impl DataDir {
         &self,
         env: &Env,
         wanted: Membership,
-        may: impl FnOnce(Membership) -> bool,
+        may_replace: impl FnOnce(Membership) -> bool,
     ) -> io::Result<Membership> {
         let mut membership = self.membership.lock().await;
-        if *membership != wanted && may(*membership) {
+        if *membership != wanted && may_replace(*membership) {
             write_identity(env, &self.path, self.node, wanted, self.directory_id).await?;
             *membership = wanted;
             self.cluster_id.send_replace(wanted.cluster_id);
@@ -273,8 +273,8 @@ async fn write_identity(
     }
     text += &format!("node.id={node}\ndirectory.id={directory_id}\n");
     // The initiator is left out if it is this directory itself, as in files of the first version.
-    let chose_itself = |by: &Member| (by.node_id, by.directory_id) == (node, directory_id);
-    if let Some(by) = membership.initiator.filter(|by| !chose_itself(by)) {
+    let is_this_directory = |by: &Member| (by.node_id, by.directory_id) == (node, directory_id);
+    if let Some(by) = membership.initiator.filter(|by| !is_this_directory(by)) {
         text += &format!("chronik.formed.by.node={}\n", by.node_id);
         text += &format!("chronik.formed.by.directory={}\n", by.directory_id);
     }
@@ -390,7 +390,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_directory_of_another_node_is_refused_with_what_to_do_and_left_alone() {
+    async fn the_directory_of_another_node_is_refused_with_advice_and_left_unchanged() {
         let env = Env {
             disk: Arc::new(RealDisk::new()),
             clock: Clock::real(),
@@ -403,11 +403,11 @@ mod tests {
         let before = open(1).await.unwrap();
         before.release();
         let why = open(2).await.unwrap_err().to_string();
-        let told = format!(
+        let expected = format!(
             "{} belongs to node 1, but this is node 2; pass --node-id 1 or another --data-dir",
             dir.path().display()
         );
-        assert_eq!(why, told);
+        assert_eq!(why, expected);
         let after = open(1).await.unwrap();
         assert_eq!(after.directory_id, before.directory_id);
         assert_eq!(after.membership().await, before.membership().await);

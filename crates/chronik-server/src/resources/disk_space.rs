@@ -97,7 +97,7 @@ pub(crate) struct DiskSpace {
     reserve_used: AtomicBool,
     changed: Notify,
     /// When the filesystem was last checked, in wall-clock milliseconds.
-    asked: AtomicI64,
+    checked_at_ms: AtomicI64,
     /// The size of all logs when they were last measured.
     log_bytes: AtomicU64,
     is_measuring: AtomicBool,
@@ -115,7 +115,7 @@ impl DiskSpace {
             latest: Mutex::new(None),
             reserve_used: AtomicBool::new(false),
             changed: Notify::new(),
-            asked: AtomicI64::new(i64::MIN),
+            checked_at_ms: AtomicI64::new(i64::MIN),
             log_bytes: AtomicU64::new(0),
             is_measuring: AtomicBool::new(false),
         }
@@ -162,7 +162,7 @@ impl DiskSpace {
 
     /// Returns the bytes that rebuilds may still write. A rebuild that has `size` bytes leaves the same amount free for
     /// the other partitions, up to half of the reserve.
-    pub(crate) fn room_for_rebuild(&self, size: u64) -> u64 {
+    pub(crate) fn free_bytes_for_rebuild(&self, size: u64) -> u64 {
         // The cached value is not used, because a rebuild writes as fast as it can.
         let space = self.env.disk.space(&self.path).ok();
         space
@@ -186,18 +186,18 @@ impl DiskSpace {
     }
 
     fn refresh_if_old(&self, now: i64) {
-        let asked = self.asked.load(Ordering::Relaxed);
+        let checked_at_ms = self.checked_at_ms.load(Ordering::Relaxed);
         let age_max = match self.is_full() {
             true => AGE_MAX_WHEN_FULL_MS,
             false => AGE_MAX_MS,
         };
         // The check is due at once if the clock was set back. Only one of the concurrent callers runs it.
-        let is_due = now.saturating_sub(asked) >= age_max || now < asked;
+        let is_due = now.saturating_sub(checked_at_ms) >= age_max || now < checked_at_ms;
         let order = Ordering::Relaxed;
         if is_due
             && self
-                .asked
-                .compare_exchange(asked, now, order, order)
+                .checked_at_ms
+                .compare_exchange(checked_at_ms, now, order, order)
                 .is_ok()
         {
             self.refresh();
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_was_full_has_room_again_when_there_is_a_little_more() {
+    fn a_disk_stays_full_until_its_free_space_exceeds_the_reserve_by_an_eighth() {
         let full = |was_used| [79, 80, 89, 90].map(|left| is_used(left, 80, was_used));
         assert_eq!(full(false), [true, false, false, false]);
         assert_eq!(full(true), [true, true, true, false]);

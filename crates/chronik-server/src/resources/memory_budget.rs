@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn bytes_come_back_when_a_reservation_is_dropped_and_the_impossible_is_refused() {
+    async fn dropping_a_reservation_releases_its_bytes_and_an_oversized_one_is_refused() {
         let budget = Budget::new(100);
         assert_eq!(budget.reserve(101).await.err(), Some(TooLarge));
         let held = budget.reserve(60).await.unwrap();

@@ -127,7 +127,10 @@ impl RequestBudget {
         is_produce: bool,
     ) -> RequestReservation {
         let total = self.0.total;
-        assert!(size <= self.frame_bytes_max(), "the caller checked");
+        assert!(
+            size <= self.frame_bytes_max(),
+            "the caller has checked the frame size"
+        );
         let need = (size + decode_bytes).min(total - total / 4);
         let decode_bytes = decode_bytes.min(need.saturating_sub(size).max(total / 12));
         let is_large = size > SMALL_REQUEST_BYTES;
@@ -201,7 +204,8 @@ impl RequestReservation {
             match &mut self.queued {
                 Some(queued) => {
                     let held = (&mut queued.granted).await;
-                    self.claim.held = held.expect("the ledger answers every waiter that stays");
+                    self.claim.held =
+                        held.expect("the ledger drops no queued waiter without a grant");
                     self.queued = None;
                 }
                 None => self.grow_or_queue(bytes),
@@ -283,7 +287,10 @@ mod tests {
         let mut second = budget.begin(60 << 10, 0, true);
         let waited = tokio::time::timeout(Duration::from_secs(1), second.complete()).await;
         assert!(waited.is_err() && budget.pressure().is_on());
-        assert!(!budget.sender_pressure().is_on(), "no sender is the cause");
+        assert!(
+            !budget.sender_pressure().is_on(),
+            "the wait is not caused by a slow sender"
+        );
         assert!(env.waits.oldest(WaitCause::RequestMemory).is_some());
         budget.begin(100, 4096, false).complete().await;
         drop(first);

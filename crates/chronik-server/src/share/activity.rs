@@ -19,7 +19,7 @@ const GROUPS_MAX: usize = 10_000;
 /// Groups with a longer name are not tracked, because they cannot have a configuration.
 const NAME_BYTES_MAX: usize = 255;
 /// How long a group counts as dropping dead letters after its last drop. The alert rule uses the same time window.
-const DROP_LASTS: Duration = Duration::from_secs(15 * 60);
+const RECENT_DROP_WINDOW: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Default)]
 pub(super) struct Activities {
@@ -55,7 +55,7 @@ impl Activities {
         if !self.groups.contains_key(group) {
             if self.groups.len() >= GROUPS_MAX {
                 let oldest = self.groups.values().map(|(changed, _)| *changed).min();
-                self.groups.retain(|_, it| Some(it.0) != oldest);
+                self.groups.retain(|_, entry| Some(entry.0) != oldest);
             }
             self.groups.insert(group.to_owned(), Default::default());
         }
@@ -91,10 +91,10 @@ pub(crate) fn describe_delivery(
     let Some(name) = name.map(str::trim).filter(|name| !name.is_empty()) else {
         return described;
     };
-    let is_recent = |it: &Dropped| node.env.clock.now().since(it.at) < DROP_LASTS;
+    let is_recent = |dropped: &Dropped| node.env.clock.now().since(dropped.at) < RECENT_DROP_WINDOW;
     let dropped = activity
         .last_drop
-        .filter(|it| it.topic == name && is_recent(it));
+        .filter(|dropped| dropped.topic == name && is_recent(dropped));
     let copies = image.config(&group, dead_letter_topic::COPY);
     let copies = copies.is_some_and(is_true);
     let fault = match ShareConfig::allows_dead_letters(image) {
@@ -117,10 +117,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_group_that_has_been_idle_longest_makes_way_for_a_new_one() {
+    fn the_longest_idle_group_is_removed_when_a_new_one_exceeds_the_limit() {
         let mut activities = Activities::default();
         for group in (0..GROUPS_MAX).chain([0, GROUPS_MAX]) {
-            activities.change(&group.to_string(), |it| it.delivered += 1);
+            activities.change(&group.to_string(), |activity| activity.delivered += 1);
         }
         assert_eq!(activities.groups.len(), GROUPS_MAX);
         assert_eq!(activities.groups["0"].1.delivered, 2);

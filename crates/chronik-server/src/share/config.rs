@@ -39,7 +39,8 @@ impl ShareConfig {
     pub(super) fn of(image: &MetadataImage, config: &NodeConfig, group: &str) -> Self {
         let group = OfGroup::new(image, config, group);
         let has_level = Self::allows_dead_letters(image);
-        let topic = Some(group.text(DEAD_LETTER_TOPIC)).filter(|it| has_level && !it.is_empty());
+        let topic =
+            Some(group.text(DEAD_LETTER_TOPIC)).filter(|name| has_level && !name.is_empty());
         let reset = group.text("share.auto.offset.reset");
         let (count_limit, locks_max) = (
             group.number("share.delivery.count.limit"),

@@ -16,7 +16,11 @@ const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 /// topic passes if it may be created.
 pub(super) fn check(node: &Broker, image: &MetadataImage, name: &str) -> Result<(), String> {
     let settings = node.in_force(image).settings;
-    let setting = |name| settings.value(name).map_or("", |it| it.value.trim());
+    let setting = |name| {
+        settings
+            .value(name)
+            .map_or("", |setting| setting.value.trim())
+    };
     if !name.starts_with(setting(PREFIX)) {
         let prefix = setting(PREFIX);
         return Err(format!("does not begin with {prefix} ({PREFIX})"));

@@ -181,7 +181,9 @@ impl Shares {
             .unwrap_or(i32::MAX)
             .max(1);
         let partition = PartitionId::new(source.get() % count);
-        let leader = topic.partition(partition).and_then(|it| it.leader);
+        let leader = topic
+            .partition(partition)
+            .and_then(|partition| partition.leader);
         let rules = produce_rules(&image, &self.node.config, topic, partition);
         Ok(Destination {
             key: (topic.id, partition),
@@ -232,7 +234,7 @@ impl Shares {
             .positions(None)
             .map_err(|error| of_partition(&error))?;
         let start = positions.start.unwrap_or_default();
-        let deleted = letters.partition_point(|it| it.offset < start.get());
+        let deleted = letters.partition_point(|letter| letter.offset < start.get());
         if deleted > 0 {
             return Ok((&letters[..deleted], BTreeMap::new()));
         }
@@ -243,9 +245,9 @@ impl Shares {
         if read.is_empty() && (!positions.has_caught_up || from < source.log_offsets().log_start) {
             return Err(ErrorCode::OffsetNotAvailable);
         }
-        let offsets: Vec<i64> = letters.iter().map(|it| it.offset).collect();
+        let offsets: Vec<i64> = letters.iter().map(|letter| letter.offset).collect();
         let (end, originals) = task::blocking(move || find_records(&read, &offsets)).await;
-        let covered = letters.partition_point(|it| it.offset < end).max(1);
+        let covered = letters.partition_point(|letter| letter.offset < end).max(1);
         Ok((&letters[..covered], originals))
     }
 
@@ -330,7 +332,7 @@ fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>
                 let has_id = |key: &[u8]| {
                     SCHEMA_HEADERS
                         .iter()
-                        .any(|it| key.starts_with(it.as_bytes()))
+                        .any(|prefix| key.starts_with(prefix.as_bytes()))
                 };
                 record.headers.retain(|header| has_id(&header.key));
                 record.headers.shrink_to_fit();
@@ -351,7 +353,8 @@ fn content_bytes(record: &Record) -> usize {
 }
 
 fn header_bytes(headers: &[RecordHeader]) -> usize {
-    let size = |it: &RecordHeader| 10 + it.key.len() + it.value.as_ref().map_or(0, Bytes::len);
+    let size =
+        |header: &RecordHeader| 10 + header.key.len() + header.value.as_ref().map_or(0, Bytes::len);
     headers.iter().map(size).sum()
 }
 

@@ -83,8 +83,8 @@ impl Acquisition {
     pub(super) fn records(&self, times: i16) -> i64 {
         self.acquired
             .iter()
-            .filter(|it| it.count >= times)
-            .map(|it| it.offsets.end - it.offsets.start)
+            .filter(|acquired| acquired.count >= times)
+            .map(|acquired| acquired.offsets.end - acquired.offsets.start)
             .sum()
     }
 }
@@ -357,13 +357,13 @@ impl SharePartition {
                 Err(ErrorCode::OffsetOutOfRange) => (Bytes::new(), Vec::new()),
                 Err(code) => return Err(code),
             };
-            let (spans, places) = spans(&read, &aborted);
-            sizes.note(&spans, &places);
+            let (spans, byte_ranges) = spans(&read, &aborted);
+            sizes.note(&spans, &byte_ranges);
             memory.shrink_to(read.len());
             let acquired = self.change(shares, |delivery, settings| {
                 let read = (from, &spans[..]);
                 let acquired = delivery.acquire(member, read, wanted.limit, clock.now(), settings);
-                if acquired.iter().any(|it| it.is_suspect(settings)) {
+                if acquired.iter().any(|range| range.is_suspect(settings)) {
                     if wanted.held.is_some() {
                         // `last_turn` stays unchanged, so a later fetch begins with this partition.
                         delivery.cancel(member, &acquired);
@@ -378,7 +378,7 @@ impl SharePartition {
             };
             if !acquired.is_empty() {
                 self.state.lock().last_turn = shares.next_turn();
-                let batches = containing(&read, &spans, &places, &acquired);
+                let batches = containing(&read, &spans, &byte_ranges, &acquired);
                 return Ok(Some(wanted.take(Acquisition { batches, acquired }, memory)));
             }
             previous = Some(from);
@@ -418,13 +418,13 @@ impl State {
 }
 
 impl ReadSizes {
-    fn note(&mut self, spans: &[BatchSpan], places: &[Range<usize>]) {
-        let (Some(first), Some(last)) = (places.first(), places.last()) else {
+    fn note(&mut self, spans: &[BatchSpan], byte_ranges: &[Range<usize>]) {
+        let (Some(first), Some(last)) = (byte_ranges.first(), byte_ranges.last()) else {
             return;
         };
         let offsets: i64 = spans
             .iter()
-            .map(|it| it.offsets.end - it.offsets.start)
+            .map(|span| span.offsets.end - span.offsets.start)
             .sum();
         self.record_bytes = last
             .end
@@ -454,9 +454,12 @@ fn spans(batches: &[u8], aborted: &[AbortedTransaction]) -> (Vec<BatchSpan>, Vec
     let is_aborted = |header: &BatchHeader| {
         let mut own = aborted
             .iter()
-            .filter(|it| it.producer_id.get() == header.producer_id);
+            .filter(|transaction| transaction.producer_id.get() == header.producer_id);
         let base = Offset::new(header.base_offset);
-        header.is_transactional() && own.any(|it| (it.first_offset..it.last_offset).contains(&base))
+        header.is_transactional()
+            && own.any(|transaction| {
+                (transaction.first_offset..transaction.last_offset).contains(&base)
+            })
     };
     let mut end = 0;
     let all = BatchIter::new(batches)
@@ -476,19 +479,19 @@ fn spans(batches: &[u8], aborted: &[AbortedTransaction]) -> (Vec<BatchSpan>, Vec
 fn containing(
     batches: &Bytes,
     spans: &[BatchSpan],
-    places: &[Range<usize>],
+    byte_ranges: &[Range<usize>],
     acquired: &[Acquired],
 ) -> Bytes {
     let mut parts: Vec<Range<usize>> = Vec::new();
-    for (span, place) in spans.iter().zip(places) {
-        let next = acquired.partition_point(|it| it.offsets.end <= span.offsets.start);
+    for (span, byte_range) in spans.iter().zip(byte_ranges) {
+        let next = acquired.partition_point(|range| range.offsets.end <= span.offsets.start);
         if acquired
             .get(next)
-            .is_some_and(|it| it.offsets.start < span.offsets.end)
+            .is_some_and(|range| range.offsets.start < span.offsets.end)
         {
             match parts.last_mut() {
-                Some(last) if last.end == place.start => last.end = place.end,
-                _ => parts.push(place.clone()),
+                Some(last) if last.end == byte_range.start => last.end = byte_range.end,
+                _ => parts.push(byte_range.clone()),
             }
         }
     }

@@ -40,7 +40,7 @@ impl Shares {
         config: &ShareConfig,
         logs: &[Arc<Partition>],
     ) -> Vec<(Arc<Partition>, ErrorCode)> {
-        let Ok(_alone) = group.loading.try_lock() else {
+        let Ok(_guard) = group.loading.try_lock() else {
             return Vec::new();
         };
         let (mut refused, mut starts) = (Vec::new(), Vec::new());
@@ -154,7 +154,10 @@ impl Shares {
                     Err(_) if log.store().is_some() => None,
                     // The group starts at the log start offset, so that a damaged segment does not keep it from reading
                     // the other segments.
-                    Err(_) => log.positions(None).ok().and_then(|it| it.start),
+                    Err(_) => log
+                        .positions(None)
+                        .ok()
+                        .and_then(|positions| positions.start),
                 }
             }
         }
@@ -172,11 +175,11 @@ impl Shares {
         while saved.len() < partitions.len() {
             let (mut operations, mut changes, mut bytes) = (Vec::new(), Vec::new(), 0);
             for partition in &partitions[saved.len()..] {
-                let ((topic, index), (snapshot, of_snapshot)) =
+                let ((topic, index), (snapshot, snapshot_changes)) =
                     (partition.key(), partition.snapshot(clock.now()));
                 bytes += 128 + group.len() + 24 * snapshot.ranges.len();
                 operations.push((topic, index, ShareOperation::Write(snapshot)));
-                changes.push(of_snapshot);
+                changes.push(snapshot_changes);
                 if bytes >= BATCH_BYTES {
                     break;
                 }
@@ -211,15 +214,15 @@ impl Shares {
         operations: Operations,
     ) -> Result<Vec<ShareResult>, ErrorCode> {
         let image = self.node.image();
-        let shard = self.node.groups.place(&image, group)?;
+        let shard = self.node.groups.partition_for(&image, group)?;
         let shard = image
             .topic(CONSUMER_OFFSETS)
             .and_then(|topic| topic.partition(shard));
         let node = shard
-            .and_then(|it| it.leader)
+            .and_then(|partition| partition.leader)
             .ok_or(ErrorCode::CoordinatorNotAvailable)?;
         if node == self.node.config.node_id {
-            return self.ask_own_coordinator(group.clone(), operations).await;
+            return self.call_local_coordinator(group.clone(), operations).await;
         }
         let route = (Channel::Share, PeerApiKey::ShareState);
         let response = self
@@ -236,7 +239,7 @@ impl Shares {
         }
     }
 
-    async fn ask_own_coordinator(
+    async fn call_local_coordinator(
         &self,
         group: Str,
         operations: Operations,
@@ -245,7 +248,7 @@ impl Shares {
         match self
             .node
             .groups
-            .ask(&self.node.image(), &group, request, None)
+            .submit(&self.node.image(), &group, request, None)
             .await?
         {
             Reply::ShareResults(results) => results.map_err(|refusal| refusal.code),
@@ -258,7 +261,7 @@ impl Shares {
         let (group, operations) =
             wire::decode_operations(body).map_err(|error| error.to_string())?;
         Ok(wire::encode_results(
-            &self.ask_own_coordinator(group, operations).await,
+            &self.call_local_coordinator(group, operations).await,
         ))
     }
 }

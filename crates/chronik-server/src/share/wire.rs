@@ -72,7 +72,9 @@ pub(super) fn encode_results(results: &Results) -> Bytes {
     FORMAT.encode(|w| {
         write_result(w, results, |w, results| {
             w.list(results.iter(), |w, result| {
-                write_result(w, result, |w, it| w.option(it.as_ref(), write_snapshot));
+                write_result(w, result, |w, snapshot| {
+                    w.option(snapshot.as_ref(), write_snapshot)
+                });
             });
         });
     })

@@ -38,7 +38,7 @@ impl Tables {
                 .topics()
                 .filter(|topic| image.table(topic).is_some())
                 .collect();
-            for report in self.ask(&tables, false).await {
+            for report in self.request_reports(&tables, false).await {
                 for position in &report.positions {
                     if let Ok(partition) = node.replicas.get(
                         TopicId::new(report.topic_id),
@@ -76,7 +76,7 @@ impl Tables {
                     .keys()
                     .filter_map(|id| image.topic_by_id(*id))
                     .collect();
-                for report in self.ask(&topics, true).await {
+                for report in self.request_reports(&topics, true).await {
                     if let Some(topic) = image.topic(&report.name)
                         && deletions.get(&topic.id).is_some_and(|ends| {
                             has_records(&report, topic.id, ends.as_ref(), waited)
@@ -100,7 +100,7 @@ impl Tables {
     }
 
     /// Requests the reports of these topics' tables, and returns those that arrive in time.
-    async fn ask(&self, topics: &[&TopicImage], commit_now: bool) -> Vec<TableReport> {
+    async fn request_reports(&self, topics: &[&TopicImage], commit_now: bool) -> Vec<TableReport> {
         let image = self.node.image();
         let mut by_writer: BTreeMap<NodeId, Vec<Str>> = BTreeMap::new();
         for topic in topics {
@@ -111,8 +111,8 @@ impl Tables {
                     .push(topic.name.as_str().into());
             }
         }
-        let asked = by_writer.into_iter().map(|(writer, names)| {
-            self.ask_writer(
+        let requests = by_writer.into_iter().map(|(writer, names)| {
+            self.request_reports_from(
                 writer,
                 DescribeTablesRequest {
                     topics: Some(names),
@@ -120,7 +120,7 @@ impl Tables {
                 },
             )
         });
-        join_all(asked)
+        join_all(requests)
             .await
             .into_iter()
             .flatten()
@@ -128,7 +128,7 @@ impl Tables {
             .collect()
     }
 
-    async fn ask_writer(
+    async fn request_reports_from(
         &self,
         writer: NodeId,
         request: DescribeTablesRequest,

@@ -55,7 +55,7 @@ pub(crate) async fn run(node: Arc<Broker>) {
             down = current;
             let (disk, file, text) = (Arc::clone(&node.env.disk), path.clone(), format(&down));
             if let Err(error) = task::blocking(move || write(&*disk, &file, text)).await {
-                tracing::debug!(path = %path.display(), %error, "cannot store since when brokers are down");
+                tracing::debug!(path = %path.display(), %error, "cannot store the times at which brokers went down");
             }
         }
         let (image, config) = (&*image, &*node.config);

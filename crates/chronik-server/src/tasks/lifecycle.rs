@@ -42,7 +42,7 @@ use crate::telemetry::health::Stage;
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 /// How long the controller may take for a step.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A registration that still fails after this long is logged.
 const DELAY_WARNING: Duration = Duration::from_secs(10);
 /// A change of the disk's status that woke no waiter is reported after this time.
@@ -53,14 +53,14 @@ const LEAVE_MAX: Duration = Duration::from_secs(3);
 /// Why a step must be tried again.
 enum Failed {
     Controller(ControllerError),
-    Answer(ApiError),
+    Refused(ApiError),
 }
 
 impl std::fmt::Display for Failed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Controller(error) => error.fmt(f),
-            Self::Answer(error) => error.fmt(f),
+            Self::Refused(error) => error.fmt(f),
         }
     }
 }
@@ -86,7 +86,7 @@ pub(crate) async fn run(
 /// Waits until the broker is registered and unfenced. Returns its broker epoch, and the startup topics that wait for
 /// more brokers.
 async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<CreatableTopic>) {
-    let (mut pause, mut told) = (RETRY_MIN, None);
+    let (mut pause, mut logged_code) = (RETRY_MIN, None);
     let mut duplicate = Duplicate::new(node.env.clone(), node.config.registration_timeout);
     log_first_steps(node).await;
     let mut warn_at = Some(node.env.clock.now() + DELAY_WARNING);
@@ -94,27 +94,27 @@ async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<Creat
         let tried = attempt(node, previous).await;
         let is_duplicate = matches!(
             &tried,
-            Err(Failed::Answer(error)) if error.code == ErrorCode::DuplicateBrokerRegistration
+            Err(Failed::Refused(error)) if error.code == ErrorCode::DuplicateBrokerRegistration
         );
         duplicate.note(is_duplicate).await;
         match tried {
             Ok(started) => return started,
             // The controller has a different broker epoch for this broker, or none.
-            Err(Failed::Answer(error)) if error.code == ErrorCode::StaleBrokerEpoch => {
+            Err(Failed::Refused(error)) if error.code == ErrorCode::StaleBrokerEpoch => {
                 end_as_replaced(&node.env.exit).await
             }
             // A repeated refusal is not logged again.
-            Err(Failed::Answer(error)) if told == Some(error.code) => {}
-            Err(Failed::Answer(error)) if error.code == ErrorCode::DuplicateBrokerRegistration => {
-                told = Some(error.code);
+            Err(Failed::Refused(error)) if logged_code == Some(error.code) => {}
+            Err(Failed::Refused(error)) if error.code == ErrorCode::DuplicateBrokerRegistration => {
+                logged_code = Some(error.code);
                 tracing::warn!(event = "duplicate_node", %error, "duplicate node.id: it is registered with a different data directory; waiting for that broker's session to expire");
             }
-            Err(Failed::Answer(error)) if error.code == ErrorCode::InvalidRegistration => {
-                told = Some(error.code);
+            Err(Failed::Refused(error)) if error.code == ErrorCode::InvalidRegistration => {
+                logged_code = Some(error.code);
                 tracing::warn!(event = "duplicate_directory", %error, "duplicate directory id: the data directory was copied from another node; start this node with an empty one, or unregister the other node if it is permanently gone");
             }
-            Err(Failed::Answer(error)) if error.code == ErrorCode::UnsupportedVersion => {
-                told = Some(error.code);
+            Err(Failed::Refused(error)) if error.code == ErrorCode::UnsupportedVersion => {
+                logged_code = Some(error.code);
                 tracing::warn!(event = "features_unsupported", %error, "this version of Chronik does not support the cluster's feature levels; run the same version as the other nodes");
             }
             Err(failed) if warn_at.take_if(|at| *at <= node.env.clock.now()).is_some() => {
@@ -146,8 +146,8 @@ async fn attempt(
         Some(broker_epoch) => broker_epoch,
         None => begin(node, previous).await?,
     };
-    if let Some(news) = disk_status_change(node, &node.image()) {
-        set_status(node, broker_epoch, news).await?;
+    if let Some(disk_status) = disk_status_change(node, &node.image()) {
+        set_status(node, broker_epoch, disk_status).await?;
     }
     set_status(node, broker_epoch, WantedStatus::Unfenced).await?;
     share_min_isr(node).await?;
@@ -292,7 +292,7 @@ async fn set_status(
         status,
     };
     let (index, response) = submit(node, request).await?;
-    response.map_err(Failed::Answer)?;
+    response.map_err(Failed::Refused)?;
     node.published(index).await;
     Ok(())
 }
@@ -301,9 +301,9 @@ async fn submit<R: TypedRequest>(
     node: &Broker,
     request: R,
 ) -> Result<(LogIndex, R::Response), Failed> {
-    let answer = node.controller.submit(request);
-    if let Ok(answer) = tokio::time::timeout(ANSWER_MAX, answer).await {
-        return answer.map_err(Failed::Controller);
+    let response = node.controller.submit(request);
+    if let Ok(response) = tokio::time::timeout(REQUEST_TIMEOUT, response).await {
+        return response.map_err(Failed::Controller);
     }
     // The connection may be dead, so it is closed. Only a registered broker would detect that through its heartbeats.
     let leader = node.controller.current_leader();
@@ -336,7 +336,7 @@ async fn form(node: &Broker, cluster_id: ClusterId) -> Result<(), Failed> {
         features: initial_levels(node.config.initial_level),
     };
     let (index, response) = submit(node, request).await?;
-    response.map_err(Failed::Answer)?;
+    response.map_err(Failed::Refused)?;
     node.published(index).await;
     Ok(())
 }
@@ -419,5 +419,5 @@ async fn register(
     };
     previous.mark_reported();
     let (index, response) = submit(node, request).await?;
-    Ok((index, response.map_err(Failed::Answer)?))
+    Ok((index, response.map_err(Failed::Refused)?))
 }

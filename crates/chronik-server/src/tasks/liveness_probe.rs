@@ -13,7 +13,7 @@ use crate::broker::Broker;
 use crate::metadata::broker_sessions::BrokerSessions;
 
 /// The pause between two connection attempts. A restarting process may be listening again by then.
-const AGAIN: Duration = Duration::from_millis(30);
+const RETRY: Duration = Duration::from_millis(30);
 const ATTEMPTS: u32 = 6;
 /// After this many refused connections in a row, the process counts as ended.
 const REFUSED: u32 = 2;
@@ -50,7 +50,7 @@ async fn probe(node: &Broker, sessions: &BrokerSessions, suspect: NodeId) {
         if refused == REFUSED {
             break;
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY).await;
     }
     if refused < REFUSED {
         return;

@@ -23,9 +23,9 @@ pub(crate) async fn run(node: Arc<Broker>, health: Arc<ClusterHealth>, raft: Raf
     let transactions = node.config.transactions.log_replication_factor;
     tokio::join!(
         balance(&node, &health, &raft),
-        raise(&node, &raft, CONSUMER_OFFSETS, offsets),
-        raise(&node, &raft, TRANSACTION_STATE, transactions),
-        raise(&node, &raft, registry_topic::TOPIC, offsets),
+        raise_replication_factor(&node, &raft, CONSUMER_OFFSETS, offsets),
+        raise_replication_factor(&node, &raft, TRANSACTION_STATE, transactions),
+        raise_replication_factor(&node, &raft, registry_topic::TOPIC, offsets),
     );
 }
 
@@ -76,10 +76,10 @@ async fn balance_except(node: &Broker, relapsing: &[NodeId]) {
 }
 
 /// Adds replicas to a coordinator's topic when the cluster has grown.
-async fn raise(node: &Broker, raft: &RaftNode, topic: &str, factor: i16) {
+async fn raise_replication_factor(node: &Broker, raft: &RaftNode, topic: &str, factor: i16) {
     let factor = usize::try_from(factor).unwrap_or(1);
     let (mut images, mut leadership) = (node.image.clone(), raft.leadership());
-    let mut is_told = false;
+    let mut has_logged = false;
     loop {
         let image = Arc::clone(&images.borrow_and_update());
         let is_local = leadership.borrow_and_update().is_local;
@@ -92,7 +92,7 @@ async fn raise(node: &Broker, raft: &RaftNode, topic: &str, factor: i16) {
             let request = ControllerRequest::RaiseInternalTopics { wanted };
             if let Ok((_, ControllerResponse::RaiseInternalTopics { added: 1.. })) =
                 node.controller.submit(request).await
-                && !std::mem::replace(&mut is_told, true)
+                && !std::mem::replace(&mut has_logged, true)
             {
                 tracing::info!(
                     event = "replicas_added",
@@ -101,7 +101,7 @@ async fn raise(node: &Broker, raft: &RaftNode, topic: &str, factor: i16) {
                 );
             }
         }
-        is_told &= lacks;
+        has_logged &= lacks;
         let changed = tokio::select! {
             changed = images.changed() => changed,
             changed = leadership.changed() => changed,

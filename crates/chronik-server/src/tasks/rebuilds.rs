@@ -64,7 +64,7 @@ impl Demand {
 /// A period in which no rebuild has enough disk space to continue.
 struct Shortage {
     since: Instant,
-    room: u64,
+    free_bytes: u64,
     is_logged: bool,
 }
 
@@ -76,12 +76,12 @@ struct Turns {
 
 /// Runs until it is aborted.
 pub(crate) async fn run(node: Arc<Broker>) {
-    let asking = &node.replicas.replication().rebuilds;
+    let requests = &node.replicas.replication().rebuilds;
     let mut turns = Turns::default();
     loop {
         match turns.rebuilds.is_empty() {
-            true => asking.marked().await,
-            false => drop(tokio::time::timeout(INTERVAL, asking.marked()).await),
+            true => requests.marked().await,
+            false => drop(tokio::time::timeout(INTERVAL, requests.marked()).await),
         }
         let node = Arc::clone(&node);
         turns = task::blocking(move || {
@@ -109,8 +109,9 @@ impl Turns {
         }
         self.rebuilds.retain(|key, rebuild| {
             let current = node.replicas.get(key.0, key.1);
-            let stays =
-                current.is_ok_and(|it| Arc::ptr_eq(&it, &rebuild.partition) && it.is_rebuilding());
+            let stays = current.is_ok_and(|partition| {
+                Arc::ptr_eq(&partition, &rebuild.partition) && partition.is_rebuilding()
+            });
             if !stays {
                 rebuild.partition.set_rebuild_turn(false);
             }
@@ -133,24 +134,32 @@ impl Turns {
             }
         }
         queue.sort_by_key(|(demand, ..)| demand.rank());
-        let room = |demand: Demand| node.disk_space.room_for_rebuild(demand.old.max(demand.new));
-        let running = admitted(queue.iter().map(|(demand, ..)| *demand), room);
+        let free_bytes = |demand: Demand| {
+            node.disk_space
+                .free_bytes_for_rebuild(demand.old.max(demand.new))
+        };
+        let running = admitted(queue.iter().map(|(demand, ..)| *demand), free_bytes);
         for (at, (_, partition, _)) in queue.iter().enumerate() {
             partition.set_rebuild_turn(at < running);
         }
         let (before, mut reported) = (self.shortage.take(), None);
         if let Some((demand, partition, dir)) = queue.first().filter(|_| running == 0) {
-            let (now, needed, room) = (node.env.clock.now(), demand.needed(), room(*demand));
-            let before = before.filter(|it| room.saturating_sub(it.room) < FREEING_BYTES_MIN);
-            let (since, was_logged) = before.map_or((now, false), |it| (it.since, it.is_logged));
+            let (now, needed, free_bytes) =
+                (node.env.clock.now(), demand.needed(), free_bytes(*demand));
+            let before = before.filter(|shortage| {
+                free_bytes.saturating_sub(shortage.free_bytes) < FREEING_BYTES_MIN
+            });
+            let (since, was_logged) = before.map_or((now, false), |shortage| {
+                (shortage.since, shortage.is_logged)
+            });
             let is_logged = now.since(since) >= SHORTAGE_MIN;
             if is_logged && !was_logged {
-                tracing::error!(event = "rebuild_lacks_space", partition = %partition.name(), needed, available = room, old_log = %dir.display(), "the replica cannot be rebuilt beside its old log; grow the volume, or delete the old log while the partition's other replicas are in sync");
+                tracing::error!(event = "rebuild_lacks_space", partition = %partition.name(), needed, available = free_bytes, old_log = %dir.display(), "the replica cannot be rebuilt beside its old log; grow the volume, or delete the old log while the partition's other replicas are in sync");
             }
-            reported = is_logged.then_some((needed, room));
+            reported = is_logged.then_some((needed, free_bytes));
             self.shortage = Some(Shortage {
                 since,
-                room,
+                free_bytes,
                 is_logged,
             });
         }
@@ -160,14 +169,14 @@ impl Turns {
 
 /// Returns how many rebuilds at the front of the queue may run. Several rebuilds run together only with free space for
 /// twice their expected size, because if all of them turned out larger, none might be able to finish.
-fn admitted(queue: impl Iterator<Item = Demand>, room: impl Fn(Demand) -> u64) -> usize {
+fn admitted(queue: impl Iterator<Item = Demand>, free_bytes: impl Fn(Demand) -> u64) -> usize {
     let mut total = 0;
     let first = queue.take(CONCURRENT_MAX).enumerate();
     let fitting = first.take_while(|(at, demand)| {
         total += demand.expected();
         match at {
-            0 => demand.needed() <= room(*demand),
-            _ => total.saturating_mul(2) < room(*demand),
+            0 => demand.needed() <= free_bytes(*demand),
+            _ => total.saturating_mul(2) < free_bytes(*demand),
         }
     });
     fitting.count()
@@ -177,24 +186,24 @@ fn admitted(queue: impl Iterator<Item = Demand>, room: impl Fn(Demand) -> u64) -
 mod tests {
     use super::*;
 
-    fn running(sizes: &[(u64, u64)], room: u64) -> usize {
+    fn running(sizes: &[(u64, u64)], free_bytes: u64) -> usize {
         let queue = sizes.iter().map(|&(old, new)| Demand {
             old,
             new,
             refused: 0,
         });
-        admitted(queue, |_| room)
+        admitted(queue, |_| free_bytes)
     }
 
     #[test]
-    fn rebuilds_run_together_only_with_room_to_spare() {
-        let counts =
-            [9, 10, 60, 61, 120, 121].map(|room| running(&[(10, 0), (20, 0), (30, 0)], room));
+    fn rebuilds_run_together_only_with_free_space_for_twice_their_size() {
+        let counts = [9, 10, 60, 61, 120, 121]
+            .map(|free_bytes| running(&[(10, 0), (20, 0), (30, 0)], free_bytes));
         assert_eq!(counts, [0, 1, 1, 2, 2, 3]);
     }
 
     #[test]
-    fn a_rebuild_that_has_outgrown_its_old_log_keeps_others_from_its_room() {
+    fn a_rebuild_that_has_outgrown_its_old_log_reserves_space_to_double() {
         assert_eq!(running(&[(10, 12), (10, 11), (10, 0)], 35), 1);
     }
 }

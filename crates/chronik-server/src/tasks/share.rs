@@ -58,7 +58,7 @@ pub(crate) async fn write_dead_letters(shares: Arc<Shares>) {
             for partition in group
                 .partitions()
                 .into_iter()
-                .filter(|it| it.has_dead_letters())
+                .filter(|partition| partition.has_dead_letters())
             {
                 let (shares, group) = (Arc::clone(&shares), Arc::clone(&group));
                 writes.push(async move { shares.write_dead_letters(&group, &partition).await });

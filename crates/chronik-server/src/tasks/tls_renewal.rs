@@ -123,7 +123,8 @@ async fn check_with_peers(
     if objections(&verdicts).next().is_some() {
         let (host, chain) = (candidate.host.clone(), current.chain().to_vec());
         let known = broker.verdicts(&Candidate { host, chain }).await;
-        let is_new = |one: &(NodeId, &str)| objections(&known).all(|known| known != *one);
+        let is_new =
+            |objection: &(NodeId, &str)| objections(&known).all(|known| known != *objection);
         if let Some((node, why)) = objections(&verdicts).find(is_new) {
             return Err(refusal(&format!("node {node}"), why));
         }

@@ -31,7 +31,7 @@ const TEXT_CHARS_MAX: usize = 128;
 const NAME_BYTES_MAX: usize = 512;
 const STORM_COMMITS_PER_SECOND: u64 = 20;
 /// A connection that closes within this time after only one or two Produce requests counts as a short-lived producer.
-const SHORT_LIFE: Duration = Duration::from_secs(30);
+const SHORT_LIVED_MAX: Duration = Duration::from_secs(30);
 
 /// The table of a node's clients. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -313,7 +313,7 @@ impl Drop for ClientActivity {
             .apis
             .iter()
             .any(|api| api.api_key == ApiKey::Produce && api.requests <= 2);
-        if wrote_little && self.clients.0.clock.now().since(usage.connected) < SHORT_LIFE {
+        if wrote_little && self.clients.0.clock.now().since(usage.connected) < SHORT_LIVED_MAX {
             self.clients.note_fault(
                 Fault::ShortLivedProducer,
                 client.subject(),
@@ -400,7 +400,7 @@ mod tests {
         (0..20_000).for_each(|n| drop(producer(&clients, &format!("producer-{n}"))));
         let found: Vec<_> = all(&clients)
             .into_iter()
-            .map(|it| (it.identity.client_id, it.closed_connections))
+            .map(|client| (client.identity.client_id, client.closed_connections))
             .collect();
         assert_eq!(
             found,

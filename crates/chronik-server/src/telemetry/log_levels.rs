@@ -170,9 +170,9 @@ mod tests {
     use super::*;
 
     /// A log in which this many loggers have a level, besides the root logger.
-    struct Many(usize);
+    struct ManyLoggers(usize);
 
-    impl LogLevels for Many {
+    impl LogLevels for ManyLoggers {
         fn levels(&self) -> Vec<(String, LogLevel)> {
             let names = (0..self.0).map(|n| format!("chronik_log::old{n}"));
             let all = names.chain([ROOT_LOGGER.to_owned()]);
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_request_gives_levels_to_a_hundred_loggers_at_most() {
-        let log = Many(89);
+        let log = ManyLoggers(89);
         assert!(validate_levels(&log, wanted("new", 10)).is_ok());
         let refused = validate_levels(&log, wanted("new", 11)).expect_err("is one too many");
         assert_eq!(refused.code, ErrorCode::InvalidConfig);
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn a_logger_that_has_a_level_can_be_changed_however_many_there_are() {
         for old in [99, 120] {
-            let log = Many(old);
+            let log = ManyLoggers(old);
             assert!(validate_levels(&log, wanted("old", 99)).is_ok());
             assert!(validate_levels(&log, wanted("new", 1)).is_err());
         }

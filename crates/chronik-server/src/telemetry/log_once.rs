@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_comes_again_and_again_is_news_once_and_with_another_reason() {
+    fn a_repeated_rejection_is_logged_again_only_if_its_reason_changes() {
         let last = LogOnce::default();
         assert!(last.should_log("a", "another cluster".to_owned()));
         assert!(!last.should_log("a", "another cluster".to_owned()));
@@ -43,9 +43,9 @@ mod tests {
     }
 
     #[test]
-    fn so_many_are_remembered_and_no_more() {
+    fn all_keys_are_forgotten_when_the_limit_is_exceeded() {
         let last = LogOnce::default();
-        let refuse = |who| last.should_log(who, "unknown".to_owned());
+        let refuse = |key| last.should_log(key, "unknown".to_owned());
         assert!((0..REFUSED_MAX).all(refuse));
         assert!(!refuse(0));
         assert!(refuse(REFUSED_MAX));

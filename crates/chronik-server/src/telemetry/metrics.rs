@@ -322,7 +322,7 @@ mod tests {
     use crate::testing::apply;
 
     #[test]
-    fn a_node_counts_what_it_leads_and_the_cluster_what_nobody_does() {
+    fn a_node_counts_the_partitions_it_leads_and_all_offline_partitions() {
         let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId::new).collect();
         let partition = |leader: Option<i32>, isr: &[i32]| PartitionRegistration {
             replicas: nodes(&[1, 2, 3]),

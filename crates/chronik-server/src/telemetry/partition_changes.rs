@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn failovers_reassignments_and_unclean_elections_are_told_apart() {
+    fn failovers_reassignments_and_unclean_elections_are_distinguished() {
         let unclean = PartitionRegistration {
             unclean_epoch: Some(LeaderEpoch::new(4)),
             ..state(&[1, 2], &[2])

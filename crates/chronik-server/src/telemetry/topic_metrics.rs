@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_told_with_what_went_through_and_its_size_until_it_is_deleted() {
+    fn a_topic_has_traffic_and_size_metrics_until_it_is_deleted() {
         let traffic = Traffic::default();
         let (id, name) = topic(1);
         let batch = Appended {
@@ -208,7 +208,7 @@ mod tests {
             "chronik_topic_size_bytes{topic=\"t00001\"} 300",
             "chronik_topic_remote_bytes{topic=\"t00001\"} 900",
         ] {
-            assert!(page.lines().any(|told| told == line), "{line}\n{page}");
+            assert!(page.lines().any(|found| found == line), "{line}\n{page}");
         }
         traffic.forget(id);
         let page =
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_topics_the_first_by_name_are_told_and_the_others_counted() {
+    fn beyond_the_limit_only_the_first_topics_by_name_get_series_and_the_rest_are_counted() {
         let traffic = Traffic::default();
         for n in 0..3_000 {
             let (id, name) = topic(n);

@@ -129,7 +129,7 @@ async fn client(node: &Node) -> Client {
 }
 
 /// The broker ids and topic names in one node's metadata.
-async fn told(node: &Node) -> (Vec<i32>, Vec<String>) {
+async fn brokers_and_topics(node: &Node) -> (Vec<i32>, Vec<String>) {
     let client = client(node).await;
     let topics = client.all_topics().await.unwrap().into_keys().collect();
     let brokers = client.cluster().brokers.keys().map(|id| id.get()).collect();
@@ -150,8 +150,8 @@ async fn s01_three_nodes_form_a_cluster_in_any_order_and_find_each_other_again()
         let name = format!("through-{number}");
         let topic = new_topic(&name, 3, 1);
         client(node).await.create_topic(&topic).await.unwrap();
-        let told = client(node).await.topic(&name, IfMissing::Fail).await;
-        assert_eq!(told.unwrap().partitions.len(), 3, "read your writes");
+        let described = client(node).await.topic(&name, IfMissing::Fail).await;
+        assert_eq!(described.unwrap().partitions.len(), 3, "read your writes");
     }
     let all = (
         vec![1, 2, 3],
@@ -160,8 +160,8 @@ async fn s01_three_nodes_form_a_cluster_in_any_order_and_find_each_other_again()
             .to_vec(),
     );
     for node in [&one, &two, &three] {
-        let same = async { while told(node).await != all {} };
-        in_time("all nodes tell the same", same).await;
+        let same = async { while brokers_and_topics(node).await != all {} };
+        in_time("all nodes report the same metadata", same).await;
     }
 
     for node in [one, two, three] {
@@ -170,22 +170,22 @@ async fn s01_three_nodes_form_a_cluster_in_any_order_and_find_each_other_again()
     // Two of the three nodes are a quorum.
     let (two, three) = (cluster.start(2).await, cluster.start(3).await);
     ready(&[&two, &three]).await;
-    assert_eq!(told(&two).await.1, all.1);
+    assert_eq!(brokers_and_topics(&two).await.1, all.1);
     let one = cluster.start(1).await;
     ready(&[&one]).await;
-    assert_eq!(told(&one).await, all);
+    assert_eq!(brokers_and_topics(&one).await, all);
     for node in [one, two, three] {
         node.shutdown().await;
     }
 }
 
 /// Waits until all three nodes are voters of the metadata quorum, each with a directory id.
-async fn three_vote(node: &Node) {
-    let asked = client(node).await;
+async fn wait_for_three_voters(node: &Node) {
+    let admin = client(node).await;
     let all_vote = async {
         loop {
-            let told = asked.describe_quorum().await;
-            let voters = told.map(|quorum| {
+            let described = admin.describe_quorum().await;
+            let voters = described.map(|quorum| {
                 let replicas = quorum.replicas.iter();
                 replicas
                     .filter(|r| r.voter && r.directory.is_some())
@@ -201,7 +201,7 @@ async fn three_vote(node: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_of_three_form_a_cluster_if_they_may_and_the_third_votes_when_it_comes() {
+async fn two_of_three_form_a_cluster_with_form_with_majority_and_the_third_votes_later() {
     let cluster = Cluster::new();
     let with_majority = |id| {
         cluster.start_with(id, |config| {
@@ -226,7 +226,7 @@ async fn two_of_three_form_a_cluster_if_they_may_and_the_third_votes_when_it_com
 
     let one = cluster.start(1).await;
     ready(&[&one]).await;
-    three_vote(&three).await;
+    wait_for_three_voters(&three).await;
 
     // After this shutdown, a majority needs the vote of node 1.
     two.shutdown().await;
@@ -251,7 +251,7 @@ async fn two_of_three_form_a_cluster_if_they_may_and_the_third_votes_when_it_com
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_of_three_wait_for_the_third_unless_they_may_begin() {
+async fn two_of_three_wait_for_the_third_without_form_with_majority() {
     let cluster = Cluster::new();
     let (one, two) = (cluster.start(1).await, cluster.start(2).await);
     // A node without a cluster makes a client wait before it disconnects it. These three waits together last longer
@@ -263,14 +263,14 @@ async fn two_of_three_wait_for_the_third_unless_they_may_begin() {
     }
     let three = cluster.start(3).await;
     ready(&[&one, &two, &three]).await;
-    three_vote(&one).await;
+    wait_for_three_voters(&one).await;
     for node in [one, two, three] {
         node.shutdown().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_list_without_a_node_keeps_only_an_empty_directory_from_starting() {
+async fn a_node_missing_from_the_voter_list_needs_join_only_with_an_empty_directory() {
     let cluster = Cluster::new();
     let one = cluster.start_with(1, |_| {}).await;
     ready(&[&one]).await;
@@ -280,7 +280,10 @@ async fn a_list_without_a_node_keeps_only_an_empty_directory_from_starting() {
         .await;
     let why = refused.err().unwrap().to_string();
     assert!(why.contains("--join"), "{why}");
-    assert!(!cluster.data_dir(2).exists(), "it may still be another's");
+    assert!(
+        !cluster.data_dir(2).exists(),
+        "a rejected start must not create the data directory"
+    );
 
     let address = cluster.addresses[0].address.to_string();
     let joins = cluster.start_with(2, |config| {
@@ -302,8 +305,8 @@ async fn a_list_without_a_node_keeps_only_an_empty_directory_from_starting() {
 const PARTITIONS: i32 = 3;
 
 async fn topic(node: &Node, name: &str) -> Topic {
-    let told = client(node).await.topic(name, IfMissing::Fail).await;
-    told.unwrap()
+    let described = client(node).await.topic(name, IfMissing::Fail).await;
+    described.unwrap()
 }
 
 /// Waits until all replicas of all partitions are in sync.
@@ -369,7 +372,7 @@ fn log_bytes(data_dir: &Path, partition: &str) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s02_s08_brokers_register_copy_partitions_and_take_over_from_one_that_stops() {
+async fn s02_s08_brokers_register_replicate_partitions_and_take_over_from_one_that_stops() {
     let (cluster, nodes) = Cluster::formed().await;
     let mut nodes = Vec::from(nodes);
     let copied = new_topic("copied", PARTITIONS, 3);
@@ -394,12 +397,15 @@ async fn s02_s08_brokers_register_copy_partitions_and_take_over_from_one_that_st
     let stopped = nodes.remove(at);
     let writing = write(&producer, "copied", 3_000..6_000);
     let both = Box::pin(async { tokio::join!(writing, stopped.shutdown()) });
-    in_time("writing beside a stop", both).await;
+    in_time("writing during a shutdown", both).await;
     in_sync(&nodes[0], "copied", 2).await;
     let mut values = read(client(&nodes[1]).await, "copied").await;
     values.sort_unstable();
     let kept = (0..6_000).filter(|value| value % PARTITIONS != 1 || *value >= 300);
-    assert!(values.into_iter().eq(kept), "all of it, and once");
+    assert!(
+        values.into_iter().eq(kept),
+        "every value is read exactly once"
+    );
 
     // The stopped node restarts and catches up.
     nodes.push(cluster.start(at + 1).await);
@@ -439,7 +445,7 @@ async fn a_controller_that_stops_is_replaced_before_it_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_stopped_last_leads_again_while_one_that_stopped_before_is_away() {
+async fn the_replica_that_stopped_last_leads_again_while_another_is_still_down() {
     let cluster = Cluster::new();
     let nodes = [
         cluster.start(1).await,
@@ -542,7 +548,7 @@ async fn all_voters_come_back_at_other_addresses() {
         node.shutdown().await;
     }
     let moved = (0..3).map(|_| Reserved::new().unwrap()).collect();
-    let _nobody_elses = std::mem::replace(&mut cluster.addresses, moved);
+    let _still_reserved = std::mem::replace(&mut cluster.addresses, moved);
     let nodes = [
         cluster.start(1).await,
         cluster.start(2).await,
@@ -555,7 +561,7 @@ async fn all_voters_come_back_at_other_addresses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_joins_a_lone_one_and_copies_from_it() {
+async fn a_node_joins_a_single_node_cluster_and_replicates_from_it() {
     let cluster = Cluster::new();
     let one = cluster.start_with(1, |_| {}).await;
     ready(&[&one]).await;
@@ -607,8 +613,8 @@ async fn s09_s11_offsets_of_groups_are_the_same_through_every_node_and_outlive_t
     for node in &nodes {
         let through = client(node).await;
         for (number, group) in groups.iter().enumerate() {
-            let told = in_time("an answer", through.group_offsets(group)).await;
-            assert_eq!(told.unwrap(), offsets(number), "{group}");
+            let fetched = in_time("an answer", through.group_offsets(group)).await;
+            assert_eq!(fetched.unwrap(), offsets(number), "{group}");
         }
     }
     for node in nodes {
@@ -687,7 +693,7 @@ async fn a_consumer_reads_from_the_replica_in_its_rack() {
 }
 
 /// Waits until the high watermark is `end` in each partition that the node hosts.
-async fn knows_committed(node: &Node, topic: &str, end: i64) {
+async fn wait_for_high_watermark(node: &Node, topic: &str, end: i64) {
     let partitions = (0..PARTITIONS).map(|partition| m::fetch_request::FetchPartition {
         partition,
         ..Default::default()
@@ -718,7 +724,7 @@ async fn knows_committed(node: &Node, topic: &str, end: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_comes_back_alone_shows_what_it_had_shown() {
+async fn a_leader_that_restarts_alone_serves_up_to_its_former_high_watermark() {
     let cluster = Cluster::new();
     let mut nodes = [
         Some(cluster.start(1).await),
@@ -740,7 +746,11 @@ async fn a_leader_that_comes_back_alone_shows_what_it_had_shown() {
     // Followers learn the high watermark after the producer's acknowledgement, and a new leader that is alone in the
     // ISR cannot advance it.
     for node in nodes.iter().flatten() {
-        in_time("all have shown it", knows_committed(node, "shown", 100)).await;
+        in_time(
+            "every replica has the high watermark",
+            wait_for_high_watermark(node, "shown", 100),
+        )
+        .await;
     }
 
     // Each partition of node 3 is left with one running replica, and the nodes of those replicas then restart in turn.

@@ -20,7 +20,7 @@ pub(crate) fn keep() {
     ONCE.call_once(|| {
         let filter = std::env::var("CHRONIK_TEST_LOG").unwrap_or_else(|_| "off".to_owned());
         let shown = fmt::layer().with_test_writer();
-        let kept = fmt::layer().with_ansi(false).with_writer(|| Kept);
+        let kept = fmt::layer().with_ansi(false).with_writer(|| CaptureWriter);
         tracing_subscriber::registry()
             .with(shown.with_filter(EnvFilter::new(filter)))
             .with(kept.with_filter(EnvFilter::new("chronik=info")))
@@ -35,9 +35,9 @@ pub(crate) async fn says(text: &str) {
     let _ = lines.wait_for(|lines| lines.contains(text)).await;
 }
 
-struct Kept;
+struct CaptureWriter;
 
-impl io::Write for Kept {
+impl io::Write for CaptureWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         LINES.send_modify(|lines| lines.push_str(&String::from_utf8_lossy(line)));
         Ok(line.len())

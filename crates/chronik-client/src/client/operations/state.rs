@@ -101,7 +101,7 @@ impl Operations {
             let backup = response
                 .backups
                 .iter()
-                .find(|it| it.node_id == node.node_id);
+                .find(|backup| backup.node_id == node.node_id);
             (
                 NodeId::new(node.node_id),
                 NodeState::read(node, backup.map(NodeBackup::read)),

@@ -76,13 +76,13 @@ fn a_broker_epoch_is_the_index_of_its_registration() {
     );
     assert_eq!(world.broker_epoch(1), BrokerEpoch::new(index));
     // The same process registers again. It keeps its broker epoch, and nothing is written.
-    world.lives -= 1;
+    world.incarnations -= 1;
     assert_eq!(world.register(1, DirectoryState::Clean), response);
     assert_eq!(world.log.len() as u64 - 1, index);
 }
 
 #[test]
-fn a_request_of_an_earlier_life_is_stale() {
+fn a_request_with_an_earlier_broker_epoch_is_stale() {
     let mut world = World::with_brokers(&[1]);
     let response = world.submit(ControllerRequest::AllocateProducerIds {
         node: node(1),

@@ -21,7 +21,7 @@ fn no_request_takes_a_broker_beyond_its_limit_and_deleting_makes_room() {
         validate_only: false,
     }));
     let ControllerResponse::CreatePartitions(grown) = grown else {
-        panic!("another answer")
+        panic!("a response of another kind")
     };
     let grown = grown.into_iter();
     out += &lines(grown.map(|(name, result)| (name, result.map(|()| "grown".to_owned()))));

@@ -23,13 +23,13 @@ impl World {
         )
     }
 
-    fn unfence_alone(&mut self, id: i32) {
+    fn unfence_without_elections(&mut self, id: i32) {
         let request = UpdateBrokerStatus {
             node: node(id),
             broker_epoch: self.broker_epoch(id),
             status: WantedStatus::Unfenced,
         };
-        self.submit_alone(ControllerRequest::UpdateBrokerStatus(request));
+        self.submit_without_elections(ControllerRequest::UpdateBrokerStatus(request));
     }
 
     /// The outcome of the pending election if the logs of nodes 1 to 3 end at these offsets.
@@ -67,8 +67,8 @@ fn all_fenced() -> World {
 #[test]
 fn a_choice_by_log_ends_holds_only_for_the_broker_epoch_that_reported() {
     let mut world = all_fenced();
-    world.unfence_alone(1);
-    world.unfence_alone(2);
+    world.unfence_without_elections(1);
+    world.unfence_without_elections(2);
     assert!(
         !world
             .image
@@ -81,9 +81,9 @@ fn a_choice_by_log_ends_holds_only_for_the_broker_epoch_that_reported() {
     let mut registered = world.image.broker(node(1)).unwrap().clone();
     registered.broker_epoch = BrokerEpoch::new(999);
     world.image.brokers.insert(node(1), registered.into());
-    world.submit_alone(ControllerRequest::CompleteElections(stale));
+    world.submit_without_elections(ControllerRequest::CompleteElections(stale));
     assert_eq!(world.leader_and_isr("a"), (None, vec![]));
-    world.submit_alone(ControllerRequest::CompleteElections(
+    world.submit_without_elections(ControllerRequest::CompleteElections(
         world.choose_by([9, 8, 0]),
     ));
     assert_eq!(world.leader_and_isr("a"), (Some(1), vec![1]));
@@ -109,9 +109,9 @@ fn an_automatic_unclean_election_takes_the_longest_running_log() {
     for id in 1..=3 {
         world.status(id, WantedStatus::Fenced);
     }
-    world.unfence_alone(1);
-    world.unfence_alone(2);
-    world.submit_alone(ControllerRequest::CompleteElections(
+    world.unfence_without_elections(1);
+    world.unfence_without_elections(2);
+    world.submit_without_elections(ControllerRequest::CompleteElections(
         world.choose_by([5, 8, 9]),
     ));
     assert_eq!(world.leader_and_isr("a"), (Some(2), vec![2]));
@@ -199,7 +199,7 @@ fn the_stored_record_of_a_broker_that_steps_aside_is_read_and_needs_level_20() {
 }
 
 #[test]
-fn a_broker_leaves_only_the_isrs_that_it_holds_up_and_a_second_copy_only_if_it_cannot_replicate() {
+fn a_broker_leaves_only_isrs_that_it_delays_and_an_isr_of_two_only_if_it_has_stopped() {
     let mut world = World::of_nodes(4);
     world.manual("other", &[1, 2, 4]);
     world.manual("led", &[4, 1, 2]);

@@ -19,7 +19,7 @@ impl World {
             log_ends: None,
         });
         let ControllerResponse::ElectLeaders(Ok(results)) = self.submit(request) else {
-            panic!("another answer")
+            panic!("a response of another kind")
         };
         let all = results.into_iter().flat_map(|(name, partitions)| {
             let results = partitions.into_iter();
@@ -133,7 +133,7 @@ fn an_operator_elects_preferred_leaders_and_is_refused_as_in_kafka() {
 }
 
 #[test]
-fn an_unclean_election_takes_who_is_there_and_marks_the_epoch() {
+fn an_unclean_election_elects_an_active_replica_and_marks_the_epoch() {
     let mut world = World::with_brokers(&[1, 2]);
     world.manual("a", &[1, 2]);
     world.status(2, WantedStatus::Fenced);
@@ -173,7 +173,7 @@ fn more_partitions_than_a_decision_may_change_are_refused() {
 }
 
 #[test]
-fn every_leadership_goes_back_to_who_is_in_sync_again() {
+fn every_leadership_returns_to_the_preferred_replica_once_it_is_in_sync() {
     let mut world = World::with_brokers(&[1, 2]);
     let replicas = |first: i32| vec![node(first), node(3 - first)];
     let assignments = (0..20).map(|id| (PartitionId::new(id), replicas(1 + id / 10)));
@@ -198,7 +198,7 @@ fn every_leadership_goes_back_to_who_is_in_sync_again() {
 }
 
 #[test]
-fn whose_disk_is_full_leads_only_what_nobody_else_can() {
+fn a_broker_with_a_full_disk_leads_only_partitions_that_no_other_can_lead() {
     let mut world = World::with_brokers(&[1, 2, 3]);
     world.manual("a", &[1, 2, 3]);
     world.manual("alone", &[1]);
@@ -266,7 +266,7 @@ fn a_broker_with_a_full_disk_is_in_an_isr_only_while_that_is_too_small_without_i
 }
 
 #[test]
-fn a_new_node_relieves_any_of_three_full_ones() {
+fn a_new_node_can_replace_any_of_three_replicas_with_full_disks() {
     for target in [[4, 2, 3], [1, 4, 3], [1, 2, 4]] {
         let mut world = World::of_nodes(4);
         world.manual("a", &[1, 2, 3]);
@@ -400,7 +400,7 @@ fn a_replica_is_added_in_another_rack() {
 }
 
 #[test]
-fn who_led_last_leads_again_when_everybody_lost_a_little_and_not_with_a_new_disk() {
+fn the_last_leader_is_elected_after_all_lost_their_tails_unless_its_disk_is_new() {
     let lose_all = |last: DirectoryState| {
         let mut world = World::with_brokers(&[1, 2, 3]);
         world.create(vec![CreatableTopic {
@@ -433,11 +433,11 @@ fn who_led_last_leads_again_when_everybody_lost_a_little_and_not_with_a_new_disk
 
 /// Brokers 1, 2 and 3 stop cleanly in this order, and 1 and 3 restart. With `is_copy`, the directory of 3 is an
 /// outdated copy from an earlier broker epoch.
-fn restart_without_the_second(class: &str, is_copy: bool) -> String {
+fn restart_without_the_second(durability: &str, is_copy: bool) -> String {
     let mut world = World::with_brokers(&[1, 2, 3]);
     world.create(vec![CreatableTopic {
         assignments: vec![(PartitionId::new(0), vec![node(1), node(2), node(3)])],
-        configs: vec![("chronik.durability".to_owned(), Some(class.to_owned()))],
+        configs: vec![("chronik.durability".to_owned(), Some(durability.to_owned()))],
         ..topic("a", -1, -1)
     }]);
     for id in [1, 2] {
@@ -457,10 +457,10 @@ fn restart_without_the_second(class: &str, is_copy: bool) -> String {
 }
 
 #[test]
-fn who_stopped_last_leads_on_if_that_was_his_last_life() {
-    for class in ["quorum-fsync", "quorum-memory"] {
+fn the_broker_that_stopped_last_leads_again_unless_its_directory_is_outdated() {
+    for durability in ["quorum-fsync", "quorum-memory"] {
         check(
-            &restart_without_the_second(class, false),
+            &restart_without_the_second(durability, false),
             expect![[r#"
             0: leader 3 isr [3] elr [2] of [1,2,3] epochs 2/2
             0: leader 3 isr [3] elr [2] of [1,2,3] epochs 4/4
@@ -468,7 +468,7 @@ fn who_stopped_last_leads_on_if_that_was_his_last_life() {
         );
         // Broker 2 may have records that the outdated copy lacks, so broker 3 is not elected.
         check(
-            &restart_without_the_second(class, true),
+            &restart_without_the_second(durability, true),
             expect![[r#"
             0: leader 3 isr [3] elr [2] of [1,2,3] epochs 2/2
             0: leader none isr [] elr [2] of [1,2,3] epochs 3/3
@@ -478,7 +478,7 @@ fn who_stopped_last_leads_on_if_that_was_his_last_life() {
 }
 
 #[test]
-fn records_that_a_crash_may_have_taken_are_missing_whatever_the_class_is_now() {
+fn unsynced_records_count_as_lost_after_a_crash_whatever_the_durability_is_now() {
     let restarted = |was_in_memory: bool| {
         let mut world = World::with_brokers(&[1, 2]);
         world.manual("a", &[1, 2]);
@@ -503,7 +503,7 @@ fn records_that_a_crash_may_have_taken_are_missing_whatever_the_class_is_now() {
 }
 
 #[test]
-fn another_directory_is_not_taken_for_the_one_that_kept_the_data() {
+fn a_broker_with_a_different_directory_is_not_elected_even_if_that_is_clean() {
     let mut world = World::with_brokers(&[1, 2]);
     world.manual("a", &[1, 2]);
     world.status(2, WantedStatus::Fenced);
@@ -520,7 +520,7 @@ fn another_directory_is_not_taken_for_the_one_that_kept_the_data() {
 }
 
 #[test]
-fn a_broker_that_leaves_does_not_become_active_again_in_this_life() {
+fn a_shutting_down_broker_cannot_be_unfenced_in_the_same_broker_epoch() {
     let mut world = World::with_brokers(&[1, 2]);
     world.status(1, WantedStatus::ShuttingDown);
     let refused = world.status(1, WantedStatus::Unfenced);
@@ -535,7 +535,7 @@ fn a_broker_that_leaves_does_not_become_active_again_in_this_life() {
 }
 
 #[test]
-fn a_removed_broker_is_no_voter_and_finds_what_only_it_had_when_it_returns() {
+fn a_voter_cannot_be_removed_and_a_removed_broker_leads_its_sole_replicas_on_return() {
     let mut world = World::with_brokers(&[1, 2]);
     world.manual("both", &[1, 2]);
     world.manual("alone", &[1]);
@@ -567,7 +567,7 @@ fn a_removed_broker_is_no_voter_and_finds_what_only_it_had_when_it_returns() {
 }
 
 #[test]
-fn a_leader_that_has_not_heard_that_more_are_needed_gets_no_smaller_isr() {
+fn a_leader_that_is_unaware_of_a_higher_min_isr_cannot_shrink_the_isr() {
     let mut world = World::with_brokers(&[1, 2]);
     world.manual("a", &[1, 2]);
     let topic = world.image.topic("a").expect("exists").clone();
@@ -591,12 +591,13 @@ fn a_leader_that_has_not_heard_that_more_are_needed_gets_no_smaller_isr() {
         panic!("{response:?}")
     };
     let refused = results[&topic.id][0].1.as_ref();
-    let refused = refused.expect_err("2 would be elected without what 1 commits alone");
+    let refused = refused
+        .expect_err("broker 2 would enter the ELR without the records that broker 1 commits alone");
     assert_eq!(refused.code, ErrorCode::InvalidUpdateVersion);
 }
 
 #[test]
-fn configurations_that_elections_rest_on_take_effect_at_once() {
+fn configurations_that_affect_elections_take_effect_at_once() {
     let mut world = World::with_brokers(&[1, 2, 3]);
     world.manual("a", &[1, 2, 3]);
     for id in [2, 3] {

@@ -131,7 +131,7 @@ impl Walk {
     }
 
     /// Runs one random event of the time before the loss. Operations may be rejected.
-    fn live(&mut self) {
+    fn random_event(&mut self) {
         let nodes = self.some_nodes(3);
         let (first, name) = (nodes[0], TOPICS[self.random.below(TOPICS.len())]);
         let partition = self.random.below(2) as i32;
@@ -264,7 +264,7 @@ impl Walk {
     }
 
     /// Runs one of the commands that a message suggests, and returns the resulting message.
-    fn obey(&mut self, message: &str) -> Option<String> {
+    fn follow_advice(&mut self, message: &str) -> Option<String> {
         let commands: Vec<_> = message.split('`').skip(1).step_by(2).collect();
         self.transcript.push(message.to_owned());
         assert!(!commands.is_empty(), "a dead end: {}", self.report());
@@ -325,7 +325,7 @@ impl Walk {
     /// Runs the whole walk, and returns the commands that the operator ran.
     fn run(mut self) -> Vec<String> {
         for _ in 0..self.random.below(40) {
-            self.live();
+            self.random_event();
         }
         self.lose_nodes();
         let surviving = self.lengths.clone();
@@ -336,7 +336,7 @@ impl Walk {
                 break;
             }
             let text = message.take().unwrap_or_else(|| self.read());
-            message = self.obey(&text);
+            message = self.follow_advice(&text);
         }
         assert!(self.is_healthy(), "no end: {}", self.report());
         let states: BTreeMap<_, _> = self.partitions().into_iter().collect();

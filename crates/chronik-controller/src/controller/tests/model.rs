@@ -34,7 +34,7 @@ struct Model {
     /// The records of each replica.
     logs: Logs,
     /// The directories that were removed from brokers, with their logs.
-    shelf: Vec<(i32, u8, Logs)>,
+    removed_directories: Vec<(i32, u8, Logs)>,
     next_record: u32,
     committed: BTreeMap<Key, Vec<u32>>,
     /// The leader of each leader epoch, which must be a single process.
@@ -52,7 +52,7 @@ impl Model {
             directories: (1..=brokers).map(|id| (id, 100 + id as u8)).collect(),
             next_directory: 150,
             logs: BTreeMap::new(),
-            shelf: Vec::new(),
+            removed_directories: Vec::new(),
             next_record: 0,
             committed: BTreeMap::new(),
             leaders: BTreeMap::new(),
@@ -118,10 +118,13 @@ impl Model {
             .partition(|((_, node), _)| *node == me);
         self.logs = others;
         let removed = self.directories[&id];
-        let old = self.shelf.iter().position(|(owner, ..)| *owner == id);
+        let old = self
+            .removed_directories
+            .iter()
+            .position(|(owner, ..)| *owner == id);
         let state = match old.filter(|_| how.is_multiple_of(2)) {
             Some(old) => {
-                let (_, directory, logs) = self.shelf.remove(old);
+                let (_, directory, logs) = self.removed_directories.remove(old);
                 self.directories.insert(id, directory);
                 self.logs.extend(logs);
                 DirectoryState::Clean
@@ -132,7 +135,7 @@ impl Model {
                 DirectoryState::Lost
             }
         };
-        self.shelf.push((id, removed, mine));
+        self.removed_directories.push((id, removed, mine));
         self.register(id, state);
     }
 
@@ -438,7 +441,7 @@ impl Model {
                     };
                     let mut candidates = state.replicas.iter().filter(may_lead);
                     let is_there = candidates.any(|node| image.is_active(*node));
-                    assert!(!is_there, "nobody leads: {what}");
+                    assert!(!is_there, "no leader despite an eligible replica: {what}");
                 }
             }
             let earlier = before

@@ -178,7 +178,7 @@ fn a_drain_moves_every_replica_a_few_at_a_time_and_takes_no_new_ones() {
 }
 
 #[test]
-fn three_nodes_become_one_and_internal_topics_follow() {
+fn three_nodes_shrink_to_one_and_internal_topics_shrink_with_them() {
     let mut world = World::of_nodes(3);
     world.create(vec![topic("a", 3, 3), topic("__consumer_offsets", 4, -1)]);
     world.status(3, WantedStatus::Fenced);

@@ -23,7 +23,7 @@ impl World {
         let request = ControllerRequest::AlterPartitionReassignments(request);
         let ControllerResponse::AlterPartitionReassignments(Ok(results)) = self.submit(request)
         else {
-            panic!("another answer")
+            panic!("a response of another kind")
         };
         match &results[0].1[0].1 {
             Ok(()) => self.replicas(name),
@@ -99,7 +99,7 @@ fn a_partition_moves_once_its_new_replicas_are_in_sync_and_so_does_its_leader() 
 }
 
 #[test]
-fn a_partition_that_shrinks_waits_for_all_that_stay() {
+fn a_shrinking_reassignment_waits_until_all_remaining_replicas_are_in_sync() {
     let mut world = World::with_brokers(&[1, 2, 3]);
     world.manual("a", &[1, 2, 3]);
     let mut out = world.in_sync("a", &[1, 3]);
@@ -122,7 +122,7 @@ fn a_partition_that_shrinks_waits_for_all_that_stay() {
 }
 
 #[test]
-fn whoever_came_stays_until_enough_of_the_former_replicas_are_in_sync_again() {
+fn added_replicas_stay_until_enough_of_the_former_replicas_are_in_sync_again() {
     // The result is the same whether an operator reassigns to the former replicas or cancels, even twice.
     for back in [&[Some(&[1, 2, 3][..])][..], &[None, None]] {
         let mut world = World::with_brokers(&[1, 2, 3, 4, 5, 6]);
@@ -152,7 +152,7 @@ fn whoever_came_stays_until_enough_of_the_former_replicas_are_in_sync_again() {
 }
 
 #[test]
-fn nobody_goes_while_writes_need_him() {
+fn a_replica_is_not_removed_while_min_isr_needs_it() {
     let mut world = World::with_brokers(&[1, 2, 3, 4]);
     world.manual("a", &[1, 2, 3]);
     world.reassign("a", Some(&[4, 2, 3]));
@@ -186,7 +186,7 @@ fn moving_without(away: i32) -> World {
 }
 
 #[test]
-fn who_is_away_and_has_everything_keeps_it_until_enough_others_do() {
+fn a_fenced_elr_member_is_not_removed_until_enough_other_replicas_are_in_sync() {
     let mut world = moving_without(1);
     let mut out = world.replicas("a");
     out += &world.in_sync("a", &[2, 3]);
@@ -209,7 +209,7 @@ fn who_is_away_and_has_everything_keeps_it_until_enough_others_do() {
 }
 
 #[test]
-fn a_change_gives_way_to_another_one_and_a_cancellation_goes_back_to_the_beginning() {
+fn a_reassignment_replaces_another_and_a_cancellation_restores_the_original_replicas() {
     let mut world = World::with_brokers(&[1, 2, 3, 4]);
     world.manual("a", &[1, 2]);
     let mut out = world.reassign("a", Some(&[2, 3]));
@@ -237,7 +237,7 @@ fn a_change_gives_way_to_another_one_and_a_cancellation_goes_back_to_the_beginni
 }
 
 #[test]
-fn a_change_is_not_taken_back_while_only_new_replicas_have_everything() {
+fn a_reassignment_cannot_be_cancelled_while_only_added_replicas_are_in_sync() {
     let mut world = World::with_brokers(&[1, 2, 3]);
     world.manual("a", &[1]);
     world.reassign("a", Some(&[2, 3]));
@@ -261,7 +261,7 @@ fn a_change_is_not_taken_back_while_only_new_replicas_have_everything() {
 }
 
 #[test]
-fn a_new_replica_does_not_lead_because_nobody_else_is_there() {
+fn an_added_replica_is_not_elected_even_if_it_is_the_only_active_one() {
     let mut world = World::with_brokers(&[1, 2]);
     let unclean = "unclean.leader.election.enable".to_owned();
     world.create(vec![CreatableTopic {

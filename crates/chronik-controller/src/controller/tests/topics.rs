@@ -160,7 +160,7 @@ fn partitions_are_added_and_refused_as_in_kafka() {
             validate_only: false,
         }));
         let ControllerResponse::CreatePartitions(results) = response else {
-            panic!("another answer")
+            panic!("a response of another kind")
         };
         lines(
             results
@@ -194,7 +194,7 @@ fn partitions_are_added_and_refused_as_in_kafka() {
 }
 
 #[test]
-fn groups_have_the_replicas_they_want_or_all_there_can_be_whatever_topics_of_users_have() {
+fn the_offsets_topic_uses_its_own_replication_factor_capped_at_the_known_brokers() {
     let created = |brokers: &[i32], default: Option<i16>, of_groups: i16| {
         let mut world = World::with_brokers(brokers);
         world.controller = Controller::new(ControllerSettings {

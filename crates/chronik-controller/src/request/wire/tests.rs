@@ -326,7 +326,7 @@ fn requests() -> impl Strategy<Value = Vec<ControllerRequest>> {
 
 proptest! {
     #[test]
-    fn every_request_reads_back_from_its_bytes_and_from_no_more(requests in requests()) {
+    fn every_request_round_trips_and_trailing_bytes_are_refused(requests in requests()) {
         for request in requests {
             let mut bytes = request.encode();
             prop_assert_eq!(ControllerRequest::decode(&bytes), Ok(request));
@@ -337,7 +337,7 @@ proptest! {
     }
 
     #[test]
-    fn a_request_cut_anywhere_is_refused(requests in requests()) {
+    fn a_request_truncated_anywhere_is_refused(requests in requests()) {
         for bytes in requests.iter().map(ControllerRequest::encode) {
             for len in 0..bytes.len() {
                 let cut = ControllerRequest::decode(&bytes[..len]);
@@ -369,7 +369,7 @@ fn unknown_requests_and_newer_versions_are_refused_by_name() {
 }
 
 #[test]
-fn a_request_that_lies_about_its_length_allocates_nothing() {
+fn a_request_with_an_oversized_list_length_allocates_nothing() {
     // A six-byte request that claims to contain 2^32-1 topics.
     let bytes = [RequestKind::CreateTopics as u8, 0, 0xff, 0xff, 0xff, 0xff];
     assert_eq!(

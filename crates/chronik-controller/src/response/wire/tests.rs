@@ -52,7 +52,7 @@ fn partitions() -> impl Strategy<Value = AlterPartitionResults> {
 }
 
 /// Generates results for a few partitions.
-fn each() -> impl Strategy<Value = PartitionResults> {
+fn partition_results() -> impl Strategy<Value = PartitionResults> {
     let partition = (any::<i32>().prop_map(PartitionId::new), result(Just(())));
     vec((any::<String>(), vec(partition, 0..3)), 0..3)
 }
@@ -106,8 +106,10 @@ fn response_of(kind: RequestKind) -> BoxedStrategy<ControllerResponse> {
         RequestKind::AlterPartition => result(partitions())
             .prop_map(Response::AlterPartition)
             .boxed(),
-        RequestKind::ElectLeaders => result(each()).prop_map(Response::ElectLeaders).boxed(),
-        RequestKind::AlterPartitionReassignments => result(each())
+        RequestKind::ElectLeaders => result(partition_results())
+            .prop_map(Response::ElectLeaders)
+            .boxed(),
+        RequestKind::AlterPartitionReassignments => result(partition_results())
             .prop_map(Response::AlterPartitionReassignments)
             .boxed(),
         RequestKind::BalanceLeaders => any::<(u32, bool)>()
@@ -130,7 +132,9 @@ fn response_of(kind: RequestKind) -> BoxedStrategy<ControllerResponse> {
         RequestKind::UpdateFeatures => nothing().prop_map(Response::UpdateFeatures).boxed(),
         RequestKind::Operate => plan().prop_map(Response::Operate).boxed(),
         RequestKind::AdvanceMoves => (any::<u32>(), nodes())
-            .prop_map(|(finished, removed)| Response::AdvanceMoves(Advanced { finished, removed }))
+            .prop_map(|(finished, removed)| {
+                Response::AdvanceMoves(AdvanceMovesResult { finished, removed })
+            })
             .boxed(),
     }
 }
@@ -180,7 +184,7 @@ fn responses() -> impl Strategy<Value = Vec<ControllerResponse>> {
 
 proptest! {
     #[test]
-    fn every_answer_reads_back_from_its_bytes_and_from_no_more(responses in responses()) {
+    fn every_response_round_trips_and_trailing_bytes_are_refused(responses in responses()) {
         for response in responses {
             let mut bytes = response.encode();
             prop_assert_eq!(ControllerResponse::decode(&bytes), Ok(response));
@@ -191,7 +195,7 @@ proptest! {
     }
 
     #[test]
-    fn an_answer_cut_anywhere_is_refused(responses in responses()) {
+    fn a_response_truncated_anywhere_is_refused(responses in responses()) {
         for bytes in responses.iter().map(ControllerResponse::encode) {
             for len in 0..bytes.len() {
                 let cut = ControllerResponse::decode(&bytes[..len]);
@@ -202,7 +206,7 @@ proptest! {
 
     /// I14: decoding arbitrary bytes returns a value or an error.
     #[test]
-    fn an_answer_of_any_bytes_is_read_or_refused(body: Vec<u8>) {
+    fn a_response_of_any_bytes_is_read_or_refused(body: Vec<u8>) {
         for kind in RequestKind::ALL {
             let _ = ControllerResponse::decode(&[&[*kind as u8, 0], &body[..]].concat());
         }
@@ -210,8 +214,8 @@ proptest! {
 }
 
 #[test]
-fn a_leader_reads_the_state_of_a_partition_whether_it_moves_or_not() {
-    let answer = |reassignment| {
+fn an_alter_partition_response_is_the_same_with_and_without_a_reassignment() {
+    let encode_response = |reassignment| {
         let state = PartitionRegistration {
             reassignment,
             ..PartitionRegistration::default()
@@ -224,11 +228,11 @@ fn a_leader_reads_the_state_of_a_partition_whether_it_moves_or_not() {
         former: vec![NodeId::new(1)],
         target: vec![NodeId::new(2)],
     };
-    assert_eq!(answer(Some(moving)), answer(None));
+    assert_eq!(encode_response(Some(moving)), encode_response(None));
 }
 
 #[test]
-fn unknown_answers_newer_versions_and_unknown_errors_are_refused() {
+fn unknown_responses_newer_versions_and_unknown_errors_are_refused() {
     let read = |bytes: &[u8]| {
         ControllerResponse::decode(bytes)
             .expect_err("refused")

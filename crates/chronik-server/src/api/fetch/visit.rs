@@ -103,7 +103,7 @@ impl<'a> Visitor<'a> {
     }
 
     /// On a node that is cut off, fails the replicated partitions once the consumer has read all their records.
-    pub(super) fn turn_away(&mut self) {
+    pub(super) fn reject_replicated_partitions(&mut self) {
         let replicated = self.set.indexes().filter_map(|index| {
             let key = self.set.entry(index).watch.as_ref()?.partition()?.key();
             (!self.set.unserved().contains(&index) && self.context.is_replicated(key))
@@ -115,7 +115,7 @@ impl<'a> Visitor<'a> {
             || indexes
                 .iter()
                 .any(|index| self.set.entry(*index).status().backlog_bytes() > 0);
-        if self.context.turns_away_fetch(has_records) {
+        if self.context.should_reject_fetch(has_records) {
             for index in indexes {
                 self.set.fail(index, ErrorCode::NotLeaderOrFollower, None);
             }

@@ -17,7 +17,7 @@ use chronik_protocol::generated::{
 use chronik_types::{CollectBTree, ErrorCode, GroupProtocol};
 
 use super::super::{Access, Context, Handled, Handler};
-use super::{Placed, TOPICS_DENIED, expect_reply, is_served, placed};
+use super::{GroupsByShard, TOPICS_DENIED, expect_reply, group_by_shard, is_served};
 
 pub(in crate::api) struct ConsumerGroupDescribe;
 
@@ -43,10 +43,10 @@ pub(super) async fn describe(
     ids: &[Str],
     with_operations: bool,
 ) -> Vec<DescribedGroup> {
-    let Placed { by_shard, lost } = placed(context, ids);
+    let GroupsByShard { by_shard, rejected } = group_by_shard(context, ids);
     // This check does not wait for the controller, because admin clients send this request for classic groups too.
     let is_served = is_served(context, protocol);
-    let mut groups: Vec<_> = lost
+    let mut groups: Vec<_> = rejected
         .into_iter()
         .map(|(id, code)| failed(id, code))
         .collect();
@@ -55,7 +55,7 @@ pub(super) async fn describe(
             true => Request::DescribeShareGroups(ids.clone()),
             false => Request::DescribeConsumerGroups(ids.clone()),
         };
-        match context.node.groups.ask_shard(shard, request).await {
+        match context.node.groups.submit_to_shard(shard, request).await {
             Ok(reply) => groups.extend(expect_reply!(reply, DescribeConsumerGroups)),
             Err(code) => groups.extend(ids.into_iter().map(|id| failed(id, code))),
         }
@@ -84,7 +84,8 @@ pub(super) async fn describe(
 }
 
 fn may_describe_topics(context: &Context, group: &DescribedGroup) -> bool {
-    let assignments = (group.members.iter()).flat_map(|it| [&it.assignment, &it.target_assignment]);
+    let assignments =
+        (group.members.iter()).flat_map(|member| [&member.assignment, &member.target_assignment]);
     let topics = assignments.flat_map(|assignment| &assignment.topic_partitions);
     let names: BTreeSet<&Str> = topics.map(|topic| &topic.topic_name).collect_btree();
     names

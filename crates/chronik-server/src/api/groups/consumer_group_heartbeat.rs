@@ -48,7 +48,7 @@ async fn heartbeat(
     let mut beat =
         ConsumerHeartbeat::from_wire(request, context.version, client(context), new_member)?;
     let (groups, image) = (&context.node.groups, context.node.image());
-    let ask = |beat| groups.ask(&image, &group, Request::ConsumerHeartbeat(beat), None);
+    let ask = |beat| groups.submit(&image, &group, Request::ConsumerHeartbeat(beat), None);
     let mut reply = ask(beat.clone()).await.map_err(bare)?;
     if let Reply::MatchPattern { pattern, is_new } = reply {
         beat.matched = Some(pattern::match_topics(context, &group, pattern, is_new).await?);

@@ -12,7 +12,7 @@ use chronik_protocol::generated::{DeleteGroupsRequest, DeleteGroupsResponse};
 use chronik_types::ErrorCode;
 
 use super::super::{Access, Context, Handled, Handler};
-use super::{Placed, expect_reply, placed};
+use super::{GroupsByShard, expect_reply, group_by_shard};
 use crate::metadata::change_log::names;
 
 pub(in crate::api) struct DeleteGroups;
@@ -26,17 +26,19 @@ impl Handler for DeleteGroups {
         context: Context,
         request: DeleteGroupsRequest,
     ) -> Handled<DeleteGroupsResponse> {
-        let Placed { by_shard, lost } = placed(&context, &request.groups_names);
-        let lost = lost.into_iter().map(|(group, code)| failed(group, code));
-        let mut results: Vec<DeletableGroupResult> = lost.collect();
+        let GroupsByShard { by_shard, rejected } = group_by_shard(&context, &request.groups_names);
+        let rejected = rejected
+            .into_iter()
+            .map(|(group, code)| failed(group, code));
+        let mut results: Vec<DeletableGroupResult> = rejected.collect();
         for (shard, groups) in by_shard {
             let asked = Request::DeleteGroups(groups.clone());
-            match context.node.groups.ask_shard(shard, asked).await {
+            match context.node.groups.submit_to_shard(shard, asked).await {
                 Ok(reply) => results.extend(expect_reply!(reply, DeleteGroups)),
                 Err(code) => results.extend(groups.into_iter().map(|group| failed(group, code))),
             }
         }
-        tell(&context, &results);
+        log_deleted(&context, &results);
         DeleteGroupsResponse {
             results,
             ..DeleteGroupsResponse::default()
@@ -46,7 +48,7 @@ impl Handler for DeleteGroups {
 }
 
 /// Audits each deleted group, and logs one line for all of them.
-fn tell(context: &Context, results: &[DeletableGroupResult]) {
+fn log_deleted(context: &Context, results: &[DeletableGroupResult]) {
     let deleted = results.iter().filter(|result| result.error_code == 0);
     let deleted: Vec<&str> = deleted.map(|result| result.group_id.as_str()).collect();
     for group in &deleted {

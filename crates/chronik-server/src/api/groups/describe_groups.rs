@@ -15,7 +15,7 @@ use chronik_protocol::{Str, as_classic_description};
 use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
 use super::super::{Access, Context, Handled, Handler};
-use super::{Placed, expect_reply, placed};
+use super::{GroupsByShard, expect_reply, group_by_shard};
 use crate::coordinator::client_reason;
 
 /// The maximum number of rebalances per group in a response about several groups.
@@ -32,14 +32,16 @@ impl Handler for DescribeGroups {
         context: Context,
         request: DescribeGroupsRequest,
     ) -> Handled<DescribeGroupsResponse> {
-        let Placed { by_shard, lost } = placed(&context, &request.groups);
-        let lost = lost.into_iter().map(|(group, code)| failed(group, code));
-        let mut found: BTreeMap<Str, DescribedGroup> = lost
+        let GroupsByShard { by_shard, rejected } = group_by_shard(&context, &request.groups);
+        let rejected = rejected
+            .into_iter()
+            .map(|(group, code)| failed(group, code));
+        let mut found: BTreeMap<Str, DescribedGroup> = rejected
             .map(|group| (group.group_id.clone(), group))
             .collect_btree();
         for (shard, groups) in by_shard {
             let asked = Request::DescribeGroups(groups.clone());
-            let mut described = match context.node.groups.ask_shard(shard, asked).await {
+            let mut described = match context.node.groups.submit_to_shard(shard, asked).await {
                 Ok(reply) => expect_reply!(reply, DescribeGroups),
                 Err(code) => groups
                     .into_iter()
@@ -83,16 +85,16 @@ impl Handler for DescribeGroups {
 async fn add_other_protocols(context: &Context, shard: PartitionId, groups: &mut [DescribedGroup]) {
     let missing = groups
         .iter_mut()
-        .filter(|it| it.error_code == ErrorCode::GroupIdNotFound.code());
+        .filter(|group| group.error_code == ErrorCode::GroupIdNotFound.code());
     let missing: Vec<_> = missing.collect();
     if missing.is_empty() {
         return;
     }
-    let ids = missing.iter().map(|it| it.group_id.clone()).collect();
+    let ids = missing.iter().map(|group| group.group_id.clone()).collect();
     let found = match context
         .node
         .groups
-        .ask_shard(shard, Request::DescribeAnyGroups(ids))
+        .submit_to_shard(shard, Request::DescribeAnyGroups(ids))
         .await
     {
         Ok(reply) => expect_reply!(reply, DescribeAnyGroups),
@@ -130,7 +132,7 @@ async fn add_events(
                 events.retain(is_start);
                 events.drain(..events.len().saturating_sub(REBALANCES_MAX));
             }
-            group.events = Some(events.iter().map(|it| event(context, it)).collect());
+            group.events = Some(events.iter().map(|entry| event(context, entry)).collect());
         }
     }
 }

@@ -29,7 +29,7 @@ use super::{ask, expect_reply};
 pub(in crate::api) struct OffsetFetch;
 
 /// The first version with topic ids instead of names.
-const IDS: i16 = 10;
+const FIRST_VERSION_WITH_IDS: i16 = 10;
 
 impl Handler for OffsetFetch {
     type Request = OffsetFetchRequest;
@@ -72,7 +72,7 @@ impl Handler for OffsetFetch {
             topics,
             ..OffsetFetchRequestGroup::default()
         };
-        of_one(fetch(&context, only, require_stable).await).into()
+        single_group_response(fetch(&context, only, require_stable).await).into()
     }
 }
 
@@ -88,7 +88,7 @@ async fn fetch(
         Err(code) => return refused(context, asked, code),
     };
     let image = context.node.image();
-    let by_id = context.version >= IDS;
+    let by_id = context.version >= FIRST_VERSION_WITH_IDS;
     let mut unknown = Vec::new();
     let topics = asked.topics.as_ref().map(|topics| {
         let known = topics.iter().filter_map(|asked| {
@@ -203,7 +203,7 @@ fn refused(
 }
 
 /// Converts a group's result to the single-group response of the versions before v8.
-fn of_one(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
+fn single_group_response(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     let topics = group.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter();
         OffsetFetchResponseTopic {

@@ -35,9 +35,9 @@ impl Handler for ShareGroupHeartbeat {
             .unwrap_or_else(Into::into);
         let assignment = response.assignment.map(|assignment| {
             let topics = assignment.topic_partitions.into_iter();
-            let topics = topics.map(|it| beat::TopicPartitions {
-                topic_id: it.topic_id,
-                partitions: it.partitions,
+            let topics = topics.map(|topic| beat::TopicPartitions {
+                topic_id: topic.topic_id,
+                partitions: topic.partitions,
             });
             beat::Assignment {
                 topic_partitions: topics.collect(),
@@ -95,27 +95,26 @@ impl Handler for ShareGroupDescribe {
 }
 
 fn group(group: consumers::DescribedGroup) -> described::DescribedGroup {
-    let members =
-        group.members.into_iter().map(|member| {
-            let topics = member.assignment.topic_partitions.into_iter().map(|it| {
-                described::TopicPartitions {
-                    topic_id: it.topic_id,
-                    topic_name: it.topic_name,
-                    partitions: it.partitions,
-                }
-            });
-            described::Member {
-                member_id: member.member_id,
-                rack_id: member.rack_id,
-                member_epoch: member.member_epoch,
-                client_id: member.client_id,
-                client_host: member.client_host,
-                subscribed_topic_names: member.subscribed_topic_names,
-                assignment: described::Assignment {
-                    topic_partitions: topics.collect(),
-                },
+    let members = group.members.into_iter().map(|member| {
+        let topics = member.assignment.topic_partitions.into_iter().map(|topic| {
+            described::TopicPartitions {
+                topic_id: topic.topic_id,
+                topic_name: topic.topic_name,
+                partitions: topic.partitions,
             }
         });
+        described::Member {
+            member_id: member.member_id,
+            rack_id: member.rack_id,
+            member_epoch: member.member_epoch,
+            client_id: member.client_id,
+            client_host: member.client_host,
+            subscribed_topic_names: member.subscribed_topic_names,
+            assignment: described::Assignment {
+                topic_partitions: topics.collect(),
+            },
+        }
+    });
     described::DescribedGroup {
         error_code: group.error_code,
         error_message: group.error_message,

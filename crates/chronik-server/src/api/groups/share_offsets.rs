@@ -61,12 +61,16 @@ impl Handler for DescribeShareGroupOffsets {
         let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
         // Describe each group only once, because a group that is named a million times would otherwise be copied a
         // million times.
-        for wanted in request.groups.iter().filter(|it| seen.insert(&it.group_id)) {
+        for wanted in request
+            .groups
+            .iter()
+            .filter(|group| seen.insert(&group.group_id))
+        {
             let described = describe(&context, wanted).await;
             let refusal = described.as_ref().err();
             groups.push(DescribedGroup {
                 group_id: wanted.group_id.clone(),
-                error_code: refusal.map_or(0, |it| it.code.code()),
+                error_code: refusal.map_or(0, |refusal| refusal.code.code()),
                 error_message: refusal.and_then(Refusal::text),
                 topics: described.unwrap_or_default(),
             });
@@ -83,7 +87,7 @@ async fn describe(context: &Context, wanted: &WantedGroup) -> Result<Vec<Describ
     let offsets = submit(context, &wanted.group_id, ShareRequest::Describe).await?;
     let offsets: BTreeMap<_, _> = offsets
         .into_iter()
-        .map(|it| ((it.topic, it.partition), it))
+        .map(|offset| ((offset.topic, offset.partition), offset))
         .collect_btree();
     let bounds = context
         .node
@@ -102,8 +106,8 @@ async fn describe(context: &Context, wanted: &WantedGroup) -> Result<Vec<Describ
         });
         DescribedPartition {
             partition_index,
-            start_offset: offset.map_or(-1, |it| it.start.get()),
-            leader_epoch: offset.map_or(0, |it| it.leader_epoch),
+            start_offset: offset.map_or(-1, |offset| offset.start.get()),
+            leader_epoch: offset.map_or(0, |offset| offset.leader_epoch),
             lag: lag.unwrap_or(-1),
             ..DescribedPartition::default()
         }
@@ -126,7 +130,7 @@ async fn describe(context: &Context, wanted: &WantedGroup) -> Result<Vec<Describ
     };
     let topics = topics.iter().map(|topic| {
         let found = context.resolve_topic(&image, TopicKey::Name(&topic.topic_name));
-        let id = found.map_or(Uuid::ZERO, |it| it.id.get());
+        let id = found.map_or(Uuid::ZERO, |topic| topic.id.get());
         // An unknown topic has no offsets, which is not an error.
         let denial = found
             .err()
@@ -184,7 +188,7 @@ impl Handler for AlterShareGroupOffsets {
             AlteredTopic {
                 partitions: partitions.collect(),
                 topic_name: topic.topic_name.clone(),
-                topic_id: found.map_or(Uuid::ZERO, |it| it.id.get()),
+                topic_id: found.map_or(Uuid::ZERO, |topic| topic.id.get()),
             }
         });
         let responses = topics.collect();
@@ -231,13 +235,13 @@ impl Handler for DeleteShareGroupOffsets {
         let found = request.topics.iter().map(|topic| {
             context
                 .resolve_topic(&image, TopicKey::Name(&topic.topic_name))
-                .map(|it| it.id)
+                .map(|topic| topic.id)
         });
         let found: Vec<_> = found.collect();
         let delete = ShareRequest::Delete(found.iter().flatten().copied().collect());
         let mut response = DeleteShareGroupOffsetsResponse::default();
         let deleted: BTreeSet<TopicId> = match submit(&context, &request.group_id, delete).await {
-            Ok(deleted) => deleted.iter().map(|it| it.topic).collect_btree(),
+            Ok(deleted) => deleted.iter().map(|offset| offset.topic).collect_btree(),
             Err(refusal) => {
                 (response.error_code, response.error_message) =
                     (refusal.code.code(), refusal.text());
@@ -260,7 +264,7 @@ impl Handler for DeleteShareGroupOffsets {
             DeletedTopic {
                 topic_name: topic.topic_name,
                 topic_id: found.map_or(Uuid::ZERO, TopicId::get),
-                error_code: refusal.as_ref().map_or(0, |it| it.code.code()),
+                error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
                 error_message: refusal.as_ref().and_then(Refusal::text),
             }
         });

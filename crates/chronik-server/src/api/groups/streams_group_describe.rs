@@ -19,7 +19,7 @@ use chronik_protocol::generated::{
 use chronik_types::{ErrorCode, GroupProtocol};
 
 use super::super::{Access, Context, Handled, Handler};
-use super::{Placed, TOPICS_DENIED, expect_reply, is_served, placed};
+use super::{GroupsByShard, TOPICS_DENIED, expect_reply, group_by_shard, is_served};
 
 const DESCRIPTION_NOT_STORED: i8 = 1;
 
@@ -31,14 +31,14 @@ impl Handler for StreamsGroupDescribe {
     const ACCESS: Access<Self::Request> = Access::groups(AclOperation::Describe);
 
     async fn handle(context: Context, request: Self::Request) -> Handled<Response> {
-        let Placed { by_shard, lost } = placed(&context, &request.group_ids);
-        let mut all: Vec<_> = lost
+        let GroupsByShard { by_shard, rejected } = group_by_shard(&context, &request.group_ids);
+        let mut all: Vec<_> = rejected
             .into_iter()
             .map(|(id, code)| failed(id, code))
             .collect();
         for (shard, ids) in by_shard {
             let asked = Request::DescribeStreamsGroups(ids.clone());
-            match context.node.groups.ask_shard(shard, asked).await {
+            match context.node.groups.submit_to_shard(shard, asked).await {
                 Ok(reply) => all.extend(expect_reply!(reply, DescribeStreamsGroups)),
                 Err(code) => all.extend(ids.into_iter().map(|id| failed(id, code))),
             }
@@ -78,15 +78,16 @@ fn may_describe_topics(context: &Context, group: &DescribedGroup) -> bool {
     let subtopologies = group
         .topology
         .iter()
-        .flat_map(|it| it.subtopologies.iter().flatten());
-    let mut names = subtopologies.flat_map(|it| {
-        let internal = it
+        .flat_map(|topology| topology.subtopologies.iter().flatten());
+    let mut names = subtopologies.flat_map(|subtopology| {
+        let internal = subtopology
             .repartition_source_topics
             .iter()
-            .chain(&it.state_changelog_topics);
-        it.source_topics
+            .chain(&subtopology.state_changelog_topics);
+        subtopology
+            .source_topics
             .iter()
-            .chain(&it.repartition_sink_topics)
+            .chain(&subtopology.repartition_sink_topics)
             .chain(internal.map(|topic| &topic.name))
     });
     names.all(|name| context.may_describe_topic(name))

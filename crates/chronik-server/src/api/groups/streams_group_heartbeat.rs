@@ -66,14 +66,15 @@ async fn heartbeat(
 }
 
 fn check_topics(context: &Context, topology: &Topology) -> Result<(), Refusal> {
-    let names = topology.subtopologies.iter().flat_map(|it| {
-        let internal = it
+    let names = topology.subtopologies.iter().flat_map(|subtopology| {
+        let internal = subtopology
             .repartition_source_topics
             .iter()
-            .chain(&it.state_changelog_topics);
-        it.source_topics
+            .chain(&subtopology.state_changelog_topics);
+        subtopology
+            .source_topics
             .iter()
-            .chain(&it.repartition_sink_topics)
+            .chain(&subtopology.repartition_sink_topics)
             .chain(internal.map(|topic| &topic.name))
     });
     let names: BTreeSet<&Str> = names.collect_btree();

@@ -100,7 +100,7 @@ async fn commit(
         version,
     };
     let image = node.image();
-    let shard = node.groups.place(&image, &request.group_id)?;
+    let shard = node.groups.partition_for(&image, &request.group_id)?;
     let guard = node.groups.begin_verification(&image, shard, write)?;
     if guard.is_some() {
         let partitions = [TopicPartition {

@@ -89,7 +89,7 @@ pub(super) async fn verify(
     for (place, code) in places.into_iter().zip(codes) {
         if code != ErrorCode::None {
             node.metrics.verification_failed(code);
-            let failure = in_produce(code, context.version);
+            let failure = to_produce_error(code, context.version);
             verified.insert(place, Err(Rejected::Verification(failure)));
         }
     }
@@ -131,7 +131,7 @@ fn two_producers() -> Rejected {
 }
 
 /// Translates the coordinator's error into one that a client of this Produce version handles.
-fn in_produce(code: ErrorCode, version: i16) -> Failure {
+fn to_produce_error(code: ErrorCode, version: i16) -> Failure {
     let not_added = "the partition was not added to the transaction";
     match code {
         ErrorCode::InvalidTxnState | ErrorCode::TransactionAbortable => match version {
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn each_version_gets_an_error_that_its_clients_know() {
-        let codes = |code| [10, 11, 12].map(|version| in_produce(code, version).code.code());
+        let codes = |code| [10, 11, 12].map(|version| to_produce_error(code, version).code.code());
         assert_eq!(codes(ErrorCode::InvalidTxnState), [48, 120, 120]);
         assert_eq!(codes(ErrorCode::TransactionAbortable), [48, 120, 120]);
         assert_eq!(codes(ErrorCode::ConcurrentTransactions), [19, 19, 51]);

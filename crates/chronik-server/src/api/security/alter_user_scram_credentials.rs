@@ -135,7 +135,7 @@ fn leftovers(
         is_enabled(Mechanism::Plain) && !ScramMechanism::ALL.into_iter().any(has_scram);
     let changes = alterations
         .iter()
-        .filter(|one| one.credential.is_some() == of_upsertions);
+        .filter(|alteration| alteration.credential.is_some() == of_upsertions);
     let leftovers = changes.filter_map(|change| {
         let (user, changed) = (&change.user, change.mechanism?);
         let other = ScramMechanism::ALL.into_iter().find(|of| *of != changed)?;

@@ -224,7 +224,8 @@ async fn describe(
         let mut principals = [&token.owner, &token.requester]
             .into_iter()
             .chain(&token.renewers);
-        (owners.as_ref()).is_none_or(|owners| principals.any(|one| owners.contains(one)))
+        (owners.as_ref())
+            .is_none_or(|owners| principals.any(|principal| owners.contains(principal)))
     };
     let is_visible = |token: &&DelegationToken| {
         let itself = Resource::new(ResourceType::DelegationToken, &token.id);

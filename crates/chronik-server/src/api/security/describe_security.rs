@@ -46,7 +46,7 @@ impl Handler for DescribeSecurity {
         let (certificates, now) = (certificates(node), node.env.clock.wall().as_millis());
         let expiring = certificates
             .iter()
-            .filter_map(|one| expiry(one, now, request.expiry_warning_ms));
+            .filter_map(|certificate| expiry(certificate, now, request.expiry_warning_ms));
         let findings = weaknesses.chain(expiring).chain(of_provider).collect();
         let entry_points = node.config.entry_points(has_internal).into_iter();
         Response {

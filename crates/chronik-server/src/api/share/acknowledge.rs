@@ -50,20 +50,24 @@ async fn acknowledge(
         return Err(ErrorCode::InvalidShareSessionEpoch.into());
     }
     super::check_distinct(request.topics.iter().flat_map(|topic| {
-        let indexes = topic.partitions.iter().map(|it| it.partition_index);
+        let indexes = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.partition_index);
         indexes.map(|index| (TopicId::new(topic.topic_id), PartitionId::new(index)))
     }))?;
     exchange.use_session(epoch, &[], &[])?;
     for topic in request.topics {
         for partition in topic.partitions {
-            let batches = partition
-                .acknowledgement_batches
-                .into_iter()
-                .map(|it| Acknowledgement {
-                    first: it.first_offset,
-                    last: it.last_offset,
-                    types: it.acknowledge_types,
-                });
+            let batches =
+                partition
+                    .acknowledgement_batches
+                    .into_iter()
+                    .map(|batch| Acknowledgement {
+                        first: batch.first_offset,
+                        last: batch.last_offset,
+                        types: batch.acknowledge_types,
+                    });
             let key = (
                 TopicId::new(topic.topic_id),
                 PartitionId::new(partition.partition_index),

@@ -29,7 +29,9 @@ impl Handler for DescribeShareDelivery {
 
     async fn handle(context: Context, request: Request) -> Handled<Response> {
         let mut response = Response::default();
-        if let Some(Err(code)) = (request.group_id.as_ref()).map(|it| context.authorize_group(it)) {
+        if let Some(Err(code)) =
+            (request.group_id.as_ref()).map(|group| context.authorize_group(group))
+        {
             response.error_code = code.code();
             return response.into();
         }
@@ -40,8 +42,8 @@ impl Handler for DescribeShareDelivery {
         }
         let image = node.image();
         let describe = |group| {
-            describe_delivery(&node.shares, &image, group, |it| {
-                context.may_describe_topic(it)
+            describe_delivery(&node.shares, &image, group, |topic| {
+                context.may_describe_topic(topic)
             })
         };
         if let Some(group) = &request.group_id {
@@ -58,9 +60,9 @@ impl Handler for DescribeShareDelivery {
         response.groups.extend(
             groups
                 .map(describe)
-                .filter(|it| it.dead_letter_fault.is_some()),
+                .filter(|group| group.dead_letter_fault.is_some()),
         );
-        response.groups.sort_by_key(|it| !it.is_dropping);
+        response.groups.sort_by_key(|group| !group.is_dropping);
         response.groups.truncate(LISTED_MAX);
         response.into()
     }

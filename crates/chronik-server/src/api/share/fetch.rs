@@ -73,7 +73,7 @@ async fn fetch(
         topic
             .partitions
             .iter()
-            .map(move |it| key(topic.topic_id, it.partition_index))
+            .map(move |partition| key(topic.topic_id, partition.partition_index))
     });
     let named: Vec<PartitionKey> = named.collect();
     super::check_distinct(named.iter().copied())?;
@@ -82,7 +82,7 @@ async fn fetch(
         topic
             .partitions
             .iter()
-            .map(move |it| key(topic.topic_id, *it))
+            .map(move |index| key(topic.topic_id, *index))
     });
     let session = exchange.use_session(epoch, &named, &forgotten.collect::<Vec<_>>());
     if session == Err(ErrorCode::ShareSessionLimitReached) {
@@ -106,10 +106,10 @@ async fn fetch(
         let batches = partition
             .acknowledgement_batches
             .into_iter()
-            .map(|it| Acknowledgement {
-                first: it.first_offset,
-                last: it.last_offset,
-                types: it.acknowledge_types,
+            .map(|batch| Acknowledgement {
+                first: batch.first_offset,
+                last: batch.last_offset,
+                types: batch.acknowledge_types,
             });
         let batches: Vec<_> = batches.collect();
         exchange.results.entry(key).or_default();
@@ -141,7 +141,7 @@ async fn fetch(
             .wait_for_records(&session, &mut wanted, deadline)
             .await;
         if context.is_cut_off() {
-            exchange.turn_away(&session, wanted.held.is_some());
+            exchange.reject_replicated_partitions(&session, wanted.held.is_some());
         }
     }
     exchange.save().await;
@@ -160,7 +160,7 @@ fn validate(request: &ShareFetchRequest) -> Result<(), &'static str> {
         request.max_wait_ms,
     ];
     if request.share_session_epoch == 0
-        && partitions.any(|it| !it.acknowledgement_batches.is_empty())
+        && partitions.any(|partition| !partition.acknowledgement_batches.is_empty())
     {
         Err("A request that opens a share session can't have acknowledgements.")
     } else if request.is_renew_ack && limits != [0; 4] {
@@ -174,7 +174,11 @@ fn validate(request: &ShareFetchRequest) -> Result<(), &'static str> {
 
 impl Exchange<'_> {
     /// On a node that is cut off, fails the replicated partitions of a consumer that gets no records.
-    fn turn_away(&mut self, session: &[(PartitionKey, bool)], has_records: bool) {
+    fn reject_replicated_partitions(
+        &mut self,
+        session: &[(PartitionKey, bool)],
+        has_records: bool,
+    ) {
         let keys: Vec<_> = session
             .iter()
             .map(|(key, _)| *key)
@@ -182,7 +186,7 @@ impl Exchange<'_> {
             .collect();
         if self
             .context
-            .turns_away_fetch(has_records || keys.is_empty())
+            .should_reject_fetch(has_records || keys.is_empty())
         {
             for key in keys {
                 self.results
@@ -206,7 +210,7 @@ impl Exchange<'_> {
             self.resolve(*key)
                 .is_err_and(|(code, _)| may_be_outdated(code.code()))
         };
-        if session.iter().any(|it| it.1 && is_outdated(it)) {
+        if session.iter().any(|entry| entry.1 && is_outdated(entry)) {
             // The client may have learned of a new topic or leader before this node.
             node.wait_for_read_barrier().await;
         }
@@ -222,13 +226,19 @@ impl Exchange<'_> {
             let (replaced, partitions): (Vec<_>, Vec<_>) =
                 partitions.into_iter().partition(|new| {
                     let unsaved = self.unsaved.get(&new.key());
-                    unsaved.is_some_and(|it| !Arc::ptr_eq(&it.partition, new))
+                    unsaved.is_some_and(|unsaved| !Arc::ptr_eq(&unsaved.partition, new))
                 });
             is_complete &= replaced.is_empty();
             let waiter = Arc::new(FetchWaiter::default());
-            let _parked: Vec<_> = partitions.iter().map(|it| it.park(&waiter)).collect();
+            let _parked: Vec<_> = partitions
+                .iter()
+                .map(|partition| partition.park(&waiter))
+                .collect();
             self.acquire(partitions, wanted, deadline).await;
-            let has_error = self.results.values().any(|it| it.fetch_error.is_some());
+            let has_error = self
+                .results
+                .values()
+                .any(|result| result.fetch_error.is_some());
             if wanted.held.is_some() || has_error || clock.now() >= deadline {
                 return;
             }
@@ -359,10 +369,10 @@ fn respond(exchange: Exchange<'_>) -> Response {
         if let Some(acquisition) = result.acquisition {
             context.node.shares.count_delivered(&group.id, &acquisition);
             bytes += acquisition.batches.len();
-            let acquired = acquisition.acquired.iter().map(|it| AcquiredRecords {
-                first_offset: it.offsets.start,
-                last_offset: it.offsets.end - 1,
-                delivery_count: it.count,
+            let acquired = acquisition.acquired.iter().map(|records| AcquiredRecords {
+                first_offset: records.offsets.start,
+                last_offset: records.offsets.end - 1,
+                delivery_count: records.count,
             });
             (data.acquired_records, data.records) = (acquired.collect(), acquisition.batches);
         }

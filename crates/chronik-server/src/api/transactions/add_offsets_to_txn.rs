@@ -22,7 +22,10 @@ impl Handler for AddOffsetsToTxn {
         context: Context,
         request: AddOffsetsToTxnRequest,
     ) -> Handled<AddOffsetsToTxnResponse> {
-        let code = context.coordinated(add(&context, &request)).await.err();
+        let code = context
+            .await_coordinator(add(&context, &request))
+            .await
+            .err();
         AddOffsetsToTxnResponse {
             error_code: wire_code(&context, code.unwrap_or(ErrorCode::None), 2),
             ..AddOffsetsToTxnResponse::default()
@@ -44,7 +47,7 @@ async fn add(context: &Context, request: &AddOffsetsToTxnRequest) -> Result<(), 
     let topic = topic.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let partition = TopicPartition {
         topic: topic.name.clone(),
-        partition: node.groups.place(&image, &request.group_id)?,
+        partition: node.groups.partition_for(&image, &request.group_id)?,
     };
     let producer = producer(request.producer_id, request.producer_epoch);
     node.transactions

@@ -108,7 +108,7 @@ async fn add(context: &Context, transaction: &AddPartitionsToTxnTransaction) -> 
     }
     let count = partitions.len();
     let added = coordinator.add_partitions(&image, id, producer, partitions, version);
-    let added = context.coordinated(added).await;
+    let added = context.await_coordinator(added).await;
     vec![added.err().unwrap_or(ErrorCode::None); count]
 }
 

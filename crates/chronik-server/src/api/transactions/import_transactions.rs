@@ -40,8 +40,11 @@ impl Handler for ImportTransactions {
                 (error.code.code(), message(error.message));
             return response.into();
         }
-        for some in request.transactions.chunks(IDS_AT_ONCE) {
-            let imports: Vec<_> = some.iter().map(|it| import(&context, it)).collect();
+        for chunk in request.transactions.chunks(IDS_AT_ONCE) {
+            let imports: Vec<_> = chunk
+                .iter()
+                .map(|transaction| import(&context, transaction))
+                .collect();
             let results = join_all(imports).await.into_iter();
             response
                 .results
@@ -56,7 +59,7 @@ impl Handler for ImportTransactions {
 
 async fn import(context: &Context, asked: &ImportedTransaction) -> Result<bool, ErrorCode> {
     let mut states = TransactionState::ALL.into_iter();
-    let result = match states.find(|it| it.as_str() == asked.transaction_state.as_str()) {
+    let result = match states.find(|state| state.as_str() == asked.transaction_state.as_str()) {
         _ if asked.producer_id < 0 || asked.producer_epoch < 0 => {
             return Err(ErrorCode::InvalidRequest);
         }

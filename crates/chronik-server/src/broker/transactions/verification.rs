@@ -49,7 +49,7 @@ impl Broker {
                 && codes.contains(&ErrorCode::ConcurrentTransactions)
                 && elapsed < CONCURRENT_RETRY_MAX;
             if !is_repeated {
-                let codes: Vec<_> = codes.into_iter().map(for_writer).collect();
+                let codes: Vec<_> = codes.into_iter().map(to_produce_error).collect();
                 let error = codes.iter().find(|code| **code != ErrorCode::None);
                 self.metrics
                     .verification(error.copied().unwrap_or(ErrorCode::None), elapsed);
@@ -80,7 +80,7 @@ impl Broker {
         let image = self.image();
         let shard = self
             .transactions
-            .place(&image, &request.transactional_id)
+            .partition_for(&image, &request.transactional_id)
             .ok()?;
         let node = image.topic(TRANSACTION_STATE)?.partition(shard)?.leader?;
         if node == self.config.node_id {
@@ -107,7 +107,7 @@ impl Broker {
 
 /// Translates the coordinator's error code for a produce response, where the producer would take the original code to
 /// be about the partition leader.
-const fn for_writer(code: ErrorCode) -> ErrorCode {
+const fn to_produce_error(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress => {

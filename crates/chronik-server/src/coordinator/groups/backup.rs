@@ -16,11 +16,11 @@ impl GroupCoordinator {
         shard: PartitionId,
         image: Arc<MetadataImage>,
     ) -> Result<Vec<GroupOffsets>, ErrorCode> {
-        let look = move |shard: &GroupShard| {
+        let read_state = move |shard: &GroupShard| {
             let groups = shard.group_ids().filter_map(|id| group(shard, id, &image));
             groups.collect()
         };
-        self.runtime.look(shard, look).await
+        self.runtime.read_state(shard, read_state).await
     }
 }
 
@@ -32,7 +32,7 @@ fn group(shard: &GroupShard, id: &str, image: &MetadataImage) -> Option<GroupOff
         .filter_map(|(topic, id, committed)| {
             let topic = image
                 .topic(&topic)
-                .filter(|it| image.is_backed_up(&it.name))?;
+                .filter(|topic| image.is_backed_up(&topic.name))?;
             Some(Position {
                 partition_key: (committed.topic_id.unwrap_or(topic.id), id),
                 offset: committed.offset,

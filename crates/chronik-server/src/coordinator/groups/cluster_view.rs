@@ -21,7 +21,7 @@ impl ClusterView {
             |image: &MetadataImage, id| image.topic_by_id(id).map(TopicImage::partition_count);
         !Arc::ptr_eq(self.image.acls(), image.acls())
             || self.image.feature(ChronikVersion::NAME) != image.feature(ChronikVersion::NAME)
-            || (delta.configs.iter()).any(|it| !matches!(it, ConfigResource::Topic(_)))
+            || (delta.configs.iter()).any(|resource| !matches!(resource, ConfigResource::Topic(_)))
             || (delta.topics.keys()).any(|id| count(&self.image, *id) != count(image, *id))
     }
 }

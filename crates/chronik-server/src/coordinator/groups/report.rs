@@ -72,13 +72,14 @@ impl GroupCoordinator {
         let (mut facts, mut sizes) = (Facts::default(), Vec::new());
         for shard in self.shards() {
             // A shard that is loading or unloading is skipped.
-            let look = |shard: &GroupShard| (shard.facts(), group_sizes(shard, SERIES_MAX));
-            if let Ok((of_shard, sizes_of_shard)) = self.runtime.look(shard, look).await {
+            let read_state = |shard: &GroupShard| (shard.facts(), group_sizes(shard, SERIES_MAX));
+            if let Ok((of_shard, sizes_of_shard)) = self.runtime.read_state(shard, read_state).await
+            {
                 add(&mut facts, &of_shard);
-                gather(&mut sizes, sizes_of_shard);
+                merge_sizes(&mut sizes, sizes_of_shard);
             }
         }
-        let loads = self.runtime.load_facts();
+        let loads = self.runtime.load_stats();
         let load_seconds: Duration = loads.iter().map(|load| load.took).sum();
         let unreadable: u64 = loads.iter().map(|load| load.unreadable).sum();
         let damaged: u64 = loads.iter().map(|load| load.damaged).sum();
@@ -147,30 +148,31 @@ impl GroupCoordinator {
         let help = "High watermark minus committed offset, or minus the log start if that is later; negative if the group is beyond the end.";
         let lags = scrape.family(MetricType::Gauge, "group_lag", help);
         let (mut left, mut left_out) = (SERIES_MAX, 0_usize);
-        let mut told = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         for of in [OffsetsOf::GroupsWithMembers, OffsetsOf::GroupsWithout] {
             for shard in self.shards() {
                 // One offset more than the limit is read, to detect that some are left out.
-                let look = move |shard: &GroupShard| offsets(shard, of, left + 1);
-                let offsets = self.runtime.look(shard, look).await;
+                let read_state = move |shard: &GroupShard| offsets(shard, of, left + 1);
+                let offsets = self.runtime.read_state(shard, read_state).await;
                 for committed in offsets.unwrap_or_default() {
                     let (topic, partition) = (&committed.topic, committed.partition);
                     // Skips groups that the first pass has reported, because their last member may have left since.
                     // Also skips offsets of a deleted topic, which are removed with the topic.
-                    let is_told = of == OffsetsOf::GroupsWithout && told.contains(&committed.group);
+                    let is_reported =
+                        of == OffsetsOf::GroupsWithout && reported.contains(&committed.group);
                     let known = image.topic(topic);
                     let is_there = known.is_some_and(|topic| topic.partition(partition).is_some());
-                    if is_told || !is_there {
+                    if is_reported || !is_there {
                         continue;
                     }
-                    let reach = self.reach(image, topic, partition);
-                    let reach = reach.filter(|_| left > 0 && committed.group.len() <= LABEL_MAX);
-                    let Some(reach) = reach else {
+                    let bounds = self.bounds(image, topic, partition);
+                    let bounds = bounds.filter(|_| left > 0 && committed.group.len() <= LABEL_MAX);
+                    let Some(bounds) = bounds else {
                         left_out += 1;
                         continue;
                     };
                     left -= 1;
-                    let lag = reach.lag(committed.offset);
+                    let lag = bounds.lag(committed.offset);
                     let partition = partition.to_string();
                     let labels = [
                         ("group", &*committed.group),
@@ -179,7 +181,7 @@ impl GroupCoordinator {
                     ];
                     lags.add(&labels, lag);
                     if of == OffsetsOf::GroupsWithMembers {
-                        told.insert(committed.group);
+                        reported.insert(committed.group);
                     }
                 }
             }
@@ -191,7 +193,7 @@ impl GroupCoordinator {
     /// The page of `/groups`: every group, or one with its events.
     pub(crate) async fn page(&self, image: &MetadataImage, group: Option<&str>) -> Value {
         let shards = match group {
-            Some(group) => self.place(image, group).into_iter().collect(),
+            Some(group) => self.partition_for(image, group).into_iter().collect(),
             None => self.shards(),
         };
         let _alone = self.page.lock().await;
@@ -200,11 +202,11 @@ impl GroupCoordinator {
         let mut limit = PAGE;
         for shard in shards {
             let group = group.map(Str::from);
-            let look = move |shard: &GroupShard| match group {
+            let read_state = move |shard: &GroupShard| match group {
                 Some(group) => (Vec::from_iter(shard.group(&group, limit.offsets)), limit),
                 None => views(shard, limit),
             };
-            match self.runtime.look(shard, look).await {
+            match self.runtime.read_state(shard, read_state).await {
                 Ok((views, left)) => {
                     groups.extend(views);
                     limit = left;
@@ -219,7 +221,7 @@ impl GroupCoordinator {
         let mut assigned_left = ASSIGNED_MAX;
         let groups = groups
             .iter()
-            .map(|view| self.of_group(image, view, is_one, &mut assigned_left));
+            .map(|view| self.group_json(image, view, is_one, &mut assigned_left));
         json!({
             "groups": groups.collect::<Vec<_>>(),
             "groups_left_out": limit.left_out,
@@ -229,7 +231,7 @@ impl GroupCoordinator {
 
     /// Builds the JSON of one group. `limit` is how many more topics and partitions the page may list in member
     /// assignments.
-    fn of_group(
+    fn group_json(
         &self,
         image: &MetadataImage,
         view: &GroupView,
@@ -253,13 +255,13 @@ impl GroupCoordinator {
             })
         });
         let offsets = view.offsets.iter().map(|(topic, partition, committed)| {
-            let reach = self.reach(image, topic, *partition);
+            let bounds = self.bounds(image, topic, *partition);
             json!({
                 "topic": topic,
                 "partition": partition.get(),
                 "offset": committed.offset.get(),
-                "end": reach.map(|reach| reach.end(committed.offset).get()),
-                "lag": reach.map(|reach| reach.lag(committed.offset)),
+                "end": bounds.map(|bounds| bounds.end(committed.offset).get()),
+                "lag": bounds.map(|bounds| bounds.lag(committed.offset)),
             })
         });
         let mut page = json!({
@@ -290,14 +292,19 @@ impl GroupCoordinator {
 
     /// The start and end offsets of a partition according to this node's replica, leader or follower. Returns `None` if
     /// the replica is not in the ISR, because it may lack most of the log, which would hide the lag.
-    fn reach(&self, image: &MetadataImage, topic: &str, partition: PartitionId) -> Option<Reach> {
+    fn bounds(
+        &self,
+        image: &MetadataImage,
+        topic: &str,
+        partition: PartitionId,
+    ) -> Option<LogBounds> {
         let topic = image.topic(topic)?;
         let held = self.runtime.replicas.get(topic.id, partition).ok()?;
         let node = self.runtime.replicas.replication().node;
         let is_in_sync = topic.partition(partition)?.isr.contains(&node);
         (is_in_sync && held.check_online().is_ok()).then(|| {
             let offsets = held.log_offsets();
-            Reach {
+            LogBounds {
                 log_start: held.known_start().unwrap_or_default(),
                 high_watermark: held.high_watermark(),
                 log_end: offsets.log_end,
@@ -349,13 +356,13 @@ fn offsets(shard: &GroupShard, of: OffsetsOf, max: usize) -> Vec<GroupOffset> {
 
 /// The start and end offsets of an in-sync replica's log.
 #[derive(Clone, Copy)]
-struct Reach {
+struct LogBounds {
     log_start: Offset,
     high_watermark: Offset,
     log_end: Offset,
 }
 
-impl Reach {
+impl LogBounds {
     /// The end offset from which a group's lag is computed. A follower's high watermark trails the leader's, so a group
     /// may have committed an offset above it. Up to the log end offset, such a group counts as at the end, not beyond
     /// it.
@@ -403,11 +410,11 @@ fn add(sum: &mut Facts, of_shard: &Facts) {
 }
 
 /// Adds a shard's groups to `reported`, up to [`SERIES_MAX`]. Groups with members come first.
-fn gather(told: &mut Vec<GroupSize>, of_shard: Vec<GroupSize>) {
+fn merge_sizes(reported: &mut Vec<GroupSize>, of_shard: Vec<GroupSize>) {
     let of_shard = of_shard.into_iter();
-    told.extend(of_shard.filter(|size| size.group.len() <= LABEL_MAX));
-    told.sort_by_key(|size| size.members == 0);
-    told.truncate(SERIES_MAX);
+    reported.extend(of_shard.filter(|size| size.group.len() <= LABEL_MAX));
+    reported.sort_by_key(|size| size.members == 0);
+    reported.truncate(SERIES_MAX);
 }
 
 #[cfg(test)]
@@ -415,7 +422,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_many_groups_those_with_members_are_told_and_no_endless_names() {
+    fn groups_with_members_are_reported_first_and_overlong_names_are_left_out() {
         let sizes = |names: &str, members, count| -> Vec<GroupSize> {
             let groups = (0..count).map(|n| format!("{names}{n}"));
             let sizes = groups.map(|group| GroupSize {
@@ -425,23 +432,26 @@ mod tests {
             });
             sizes.collect()
         };
-        let mut told = Vec::new();
-        gather(&mut told, sizes("idle", 0, SERIES_MAX));
-        gather(&mut told, sizes(&"x".repeat(LABEL_MAX), 1, 3));
-        gather(&mut told, sizes("busy", 1, 2));
-        assert_eq!(told.len(), SERIES_MAX);
-        let first: Vec<_> = told[..3].iter().map(|size| size.group.as_str()).collect();
+        let mut reported = Vec::new();
+        merge_sizes(&mut reported, sizes("idle", 0, SERIES_MAX));
+        merge_sizes(&mut reported, sizes(&"x".repeat(LABEL_MAX), 1, 3));
+        merge_sizes(&mut reported, sizes("busy", 1, 2));
+        assert_eq!(reported.len(), SERIES_MAX);
+        let first: Vec<_> = reported[..3]
+            .iter()
+            .map(|size| size.group.as_str())
+            .collect();
         assert_eq!(first, ["busy0", "busy1", "idle0"]);
     }
 
     #[test]
-    fn an_assignment_is_told_if_it_can_be_read_and_there_is_room() {
+    fn an_assignment_is_reported_if_it_can_be_decoded_and_fits_the_limit() {
         // Version 0, one topic "t" with partitions 0 and 3, and no user data.
         let bytes = b"\0\0\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x03\xff\xff\xff\xff";
         let given = Bytes::from_static(bytes);
-        let told = json!([{"topic": "t", "partitions": [0, 3]}]);
+        let reported = json!([{"topic": "t", "partitions": [0, 3]}]);
         let mut limit = 4;
-        assert_eq!(json!(assigned(&given, &mut limit)), told);
+        assert_eq!(json!(assigned(&given, &mut limit)), reported);
         assert_eq!(limit, 1);
         assert_eq!(assigned(&given, &mut limit), None);
         assert_eq!(assigned(&Bytes::from_static(b"\0"), &mut limit), None);
@@ -450,12 +460,12 @@ mod tests {
 
     #[test]
     fn only_a_group_that_committed_more_than_the_log_holds_has_a_lag_below_zero() {
-        let reach = Reach {
+        let bounds = LogBounds {
             log_start: Offset::new(4),
             high_watermark: Offset::new(10),
             log_end: Offset::new(12),
         };
-        let lags = [0, 7, 10, 11, 12, 15].map(|committed| reach.lag(Offset::new(committed)));
+        let lags = [0, 7, 10, 11, 12, 15].map(|committed| bounds.lag(Offset::new(committed)));
         assert_eq!(lags, [6, 3, 0, 0, 0, -3]);
     }
 }

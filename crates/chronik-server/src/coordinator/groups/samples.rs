@@ -23,10 +23,10 @@ impl GroupCoordinator {
         image: &MetadataImage,
         shard: PartitionId,
         have_members: bool,
-        room: &mut usize,
+        budget: &mut usize,
     ) -> (Vec<GroupSample>, usize) {
-        let mut left = *room;
-        let look = move |shard: &GroupShard| {
+        let mut left = *budget;
+        let read_state = move |shard: &GroupShard| {
             let (mut readings, mut left_out) = (Vec::new(), 0);
             for (id, _, _) in shard.sizes().filter(|(id, _, members)| {
                 (*members > 0) == have_members && (have_members || !is_generated(id))
@@ -46,7 +46,11 @@ impl GroupCoordinator {
             (readings, left_out)
         };
         // A shard that is loading or unloading is evaluated in a later round, or by another node.
-        let (readings, mut left_out) = self.runtime.look(shard, look).await.unwrap_or_default();
+        let (readings, mut left_out) = self
+            .runtime
+            .read_state(shard, read_state)
+            .await
+            .unwrap_or_default();
         let retention_ms =
             i64::try_from(self.runtime.settings.offsets_retention.as_millis()).unwrap_or(i64::MAX);
         let mut samples = Vec::new();
@@ -54,7 +58,7 @@ impl GroupCoordinator {
             .into_iter()
             .map(|reading| sample(image, reading, retention_ms))
         {
-            match room.checked_sub(
+            match budget.checked_sub(
                 GROUP_WEIGHT
                     + sample
                         .topics
@@ -63,7 +67,7 @@ impl GroupCoordinator {
                         .sum::<usize>(),
             ) {
                 Some(left) => {
-                    *room = left;
+                    *budget = left;
                     samples.push(sample);
                 }
                 None => left_out += 1,

@@ -24,7 +24,7 @@ const EPOCH: LeaderEpoch = LeaderEpoch::new(0);
 const LOG: &str = "/data/t-0/00000000000000000000.log";
 
 /// A partition that this node leads. It has two batches of one record each, which the follower has too.
-struct Led {
+struct LedPartition {
     disk: SimDisk,
     clock: Clock,
     partition: Arc<Partition>,
@@ -32,7 +32,7 @@ struct Led {
     _logs: LogManager,
 }
 
-impl Led {
+impl LedPartition {
     async fn new(isr: &[NodeId], elr: &[NodeId]) -> Self {
         Self::with_config(isr, elr, LogConfig::default()).await
     }
@@ -137,13 +137,13 @@ async fn pause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_may_pass_is_no_damage_however_long_it_lasts() {
+async fn a_transient_read_error_skips_no_records_however_long_it_lasts() {
     for (fault, isr, resigns) in [
         (Fault::NoDescriptor, vec![NODE], false),
         (Fault::NoDescriptor, vec![NODE, OTHER], false),
         (Fault::ReadError, vec![NODE, OTHER], true),
     ] {
-        let led = Led::new(&isr, &[]).await;
+        let led = LedPartition::new(&isr, &[]).await;
         let fault_id = led.disk.inject(LOG, fault);
         let loading = led.load();
         pause().await;
@@ -157,16 +157,20 @@ async fn what_may_pass_is_no_damage_however_long_it_lasts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damage_is_passed_over_only_where_nobody_else_may_have_what_was_there() {
-    let led = Led::new(&[NODE], &[OTHER]).await;
+async fn a_corrupt_range_is_skipped_only_if_no_other_replica_may_have_it() {
+    let led = LedPartition::new(&[NODE], &[OTHER]).await;
     let damaged = led.disk.damage(Path::new(LOG), |bytes| {
         *bytes.last_mut().unwrap() ^= 1;
     });
     assert!(damaged);
     let loading = led.load();
     pause().await;
-    assert!(!loading.is_finished(), "the other one may come back");
-    assert_eq!(led.partition.resigned_in(), None, "and cannot lead yet");
+    assert!(!loading.is_finished(), "the ELR member may come back");
+    assert_eq!(
+        led.partition.resigned_in(),
+        None,
+        "the ELR member cannot lead yet"
+    );
 
     led.register(1, &[NODE, OTHER], &[]);
     pause().await;
@@ -184,7 +188,7 @@ async fn damage_is_passed_over_only_where_nobody_else_may_have_what_was_there() 
 
 #[tokio::test(start_paused = true)]
 async fn the_only_in_sync_replica_loads_what_the_repair_restores() {
-    let led = Led::new(&[NODE], &[]).await;
+    let led = LedPartition::new(&[NODE], &[]).await;
     let (log, last) = (led.partition.inspect().log, Offset::new(1));
     let intact = log.read_verified(last, 1, last.next()).unwrap();
     let flip = |bytes: &mut Vec<u8>| *bytes.last_mut().unwrap() ^= 1;
@@ -204,7 +208,7 @@ async fn a_standby_pauses_while_a_leader_epoch_is_corrupt_and_continues_after_th
         segment_bytes: 100,
         ..LogConfig::default()
     };
-    let led = Led::with_config(&[NODE], &[], one_batch_per_segment).await;
+    let led = LedPartition::with_config(&[NODE], &[], one_batch_per_segment).await;
     let flip = |bytes: &mut Vec<u8>| bytes[LEADER_EPOCH_LOW_BYTE] ^= 1;
     assert!(led.disk.damage(Path::new(LOG), flip));
     let (clock, partition) = (led.clock.clone(), Arc::clone(&led.partition));

@@ -88,11 +88,11 @@ pub struct RegistryEnvironment {
     /// to.
     pub may_write: Box<dyn Fn(&str) -> bool + Send>,
     /// Whether a topic validates its payloads against the schemas of a subject.
-    pub validates_payloads: Box<OfSubject>,
+    pub validates_payloads: Box<SubjectPredicate>,
 }
 
 /// A predicate on a subject, given its context and its name.
-type OfSubject = dyn Fn(&str, &str) -> bool + Send;
+type SubjectPredicate = dyn Fn(&str, &str) -> bool + Send;
 
 /// The size of a registry, including soft-deleted subjects and versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -53,9 +53,9 @@ impl TransactionCoordinator {
     async fn evict(&self, now: Timestamp, wanted: usize) -> bool {
         let (mut holdings, mut shards) = (Holdings::default(), Vec::new());
         for shard in self.runtime.shards() {
-            let look = move |shard: &TransactionShard| shard.holdings(now);
+            let read_state = move |shard: &TransactionShard| shard.holdings(now);
             // A shard that is loading or unloading is skipped.
-            if let Ok(of_shard) = self.runtime.look(shard, look).await {
+            if let Ok(of_shard) = self.runtime.read_state(shard, read_state).await {
                 holdings.merge(of_shard);
                 shards.push(shard);
             }
@@ -66,7 +66,7 @@ impl TransactionCoordinator {
         }
         for shard in shards {
             while let Ok(Reply::Evicted(count @ 1..)) =
-                self.ask(shard, Request::Evict(plan.clone())).await
+                self.submit(shard, Request::Evict(plan.clone())).await
             {
                 self.metrics.evicted.inc_by(count as u64);
             }

@@ -42,7 +42,7 @@ impl MarkerSource {
     /// ended.
     pub(crate) async fn take(&self, after: u64) -> Option<Vec<PreparedTransaction>> {
         loop {
-            match self.ask(Request::TakeMarkers { after }).await? {
+            match self.submit(Request::TakeMarkers { after }).await? {
                 Ok(Reply::Markers(transactions)) => return Some(transactions),
                 Ok(Reply::Failed(_)) | Err(ErrorCode::NotCoordinator) => return None,
                 Ok(other) => unexpected(&other),
@@ -55,11 +55,11 @@ impl MarkerSource {
     /// Reports that every partition has a transaction's marker.
     pub(crate) async fn complete(&self, sequence: u64) {
         // If the term has ended, the next coordinator sends the markers again.
-        self.ask(Request::MarkersWritten { sequence }).await;
+        self.submit(Request::MarkersWritten { sequence }).await;
     }
 
     /// Sends a request to the shard. If the shard is loading, the request waits in its queue.
-    async fn ask(&self, request: Request) -> Option<Result<Reply, ErrorCode>> {
+    async fn submit(&self, request: Request) -> Option<Result<Reply, ErrorCode>> {
         let commands = self.shard.upgrade()?.commands.clone();
         let (respond, response) = oneshot::channel();
         let command = Command::Request(Box::new(request), respond, None, None);

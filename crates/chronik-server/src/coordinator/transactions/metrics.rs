@@ -29,7 +29,7 @@ impl TransactionCoordinator {
         for shard in self.runtime.shards() {
             let count = |shard: &TransactionShard| TransactionState::ALL.map(|s| shard.count(s));
             // A shard that is loading or unloading is skipped.
-            shards.extend(self.runtime.look(shard, count).await.ok());
+            shards.extend(self.runtime.read_state(shard, count).await.ok());
         }
         let help = "Transactional ids that this node coordinates, by state.";
         let by_state = scrape.family(MetricType::Gauge, "transactions", help);
@@ -71,7 +71,7 @@ impl TransactionCoordinator {
             help,
             self.runtime.settings.memory.used(),
         );
-        let loads = self.runtime.load_facts();
+        let loads = self.runtime.load_stats();
         let help = "Partitions of __transaction_state that are loaded.";
         scrape.gauge("transaction_shards_loaded", help, loads.len());
         let took: Duration = loads.iter().map(|load| load.took).sum();

@@ -22,7 +22,7 @@ const FORMAT: MessageFormat = MessageFormat {
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
 
 /// Requests the peers' disk latencies. Peers that respond too late or have no measurement are left out.
-pub(super) async fn ask_peers(node: &Broker) -> Vec<DiskLatency> {
+pub(super) async fn fetch_peer_latencies(node: &Broker) -> Vec<DiskLatency> {
     let image = node.image();
     let peers = super::peers(node, &image)
         .filter(|peer| image.node_supports(*peer, ChronikVersion::DiskFaults));

@@ -14,7 +14,7 @@ use crate::broker::Broker;
 const FOLLOWERS_MAX: usize = 2000;
 
 /// Builds a report if the caller has Describe on the cluster.
-pub(super) fn of_cluster(
+pub(super) fn with_cluster_describe(
     node: &Broker,
     caller: Caller<'_>,
     report: impl FnOnce(&Broker) -> Value,

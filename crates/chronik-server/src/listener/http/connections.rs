@@ -98,7 +98,8 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
         };
         open.retain(|connection| !connection.task.is_finished());
         if open.len() >= connections_max {
-            let is_silent = |one: &Connection| !one.has_request.load(Ordering::Relaxed);
+            let is_silent =
+                |connection: &Connection| !connection.has_request.load(Ordering::Relaxed);
             let oldest = open.iter().position(is_silent).unwrap_or(0);
             open.remove(oldest);
         }

@@ -87,7 +87,7 @@ fn add_partitions(scrape: &mut Scrape, node: &Broker) {
         let (topic, _) = partition.key();
         let [local, remote] = sizes.entry(topic).or_default();
         *local += partition.size_bytes();
-        *remote += partition.manifest().map_or(0, |it| it.bytes());
+        *remote += partition.manifest().map_or(0, |manifest| manifest.bytes());
     }
     scrape.gauge(
         "log_size_bytes",

@@ -34,7 +34,7 @@ use crate::resources::request_budget::RequestReservation;
 /// version of its first.
 const API_VERSIONS_MAX: usize = 3;
 /// The time limit of a login while other clients wait for a connection slot.
-const PRESSED_TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT_UNDER_PRESSURE: Duration = Duration::from_secs(2);
 /// Kafka's minimum time between two re-authentications.
 const REAUTHENTICATION_SPACING: Duration = Duration::from_secs(1);
 
@@ -200,8 +200,8 @@ impl Connection {
             received: node.env.clock.now(),
         };
         let is_first = handshake.is_none();
-        let pressed = async {
-            tokio::time::sleep(PRESSED_TIMEOUT).await;
+        let pressure_timeout = async {
+            tokio::time::sleep(TIMEOUT_UNDER_PRESSURE).await;
             node.budgets
                 .connection_slots
                 .regular
@@ -213,7 +213,7 @@ impl Connection {
             biased;
             outcome = self.exchange(config, handshake, &mut progress) => outcome,
             () = tokio::time::sleep(node.config.sasl.login_timeout) => Err(Failure::Timeout.into()),
-            () = pressed, if is_first => Err(Failure::Timeout.into()),
+            () = pressure_timeout, if is_first => Err(Failure::Timeout.into()),
         };
         let (mechanism, exchange) = progress.chosen.unzip();
         let attempt = Attempt {

@@ -27,7 +27,7 @@ const UNKNOWN_MIN: Duration = Duration::from_secs(2);
 const OPERATOR_MIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Standing {
+enum ConnectionKind {
     #[default]
     Unknown,
     Operator,
@@ -37,7 +37,7 @@ enum Standing {
 
 /// The state of one overflow connection.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Overflow(watch::Sender<Standing>);
+pub(super) struct Overflow(watch::Sender<ConnectionKind>);
 
 impl Overflow {
     /// Returns when the connection's first request may be served.
@@ -48,12 +48,12 @@ impl Overflow {
         let is_operator = client_id.is_some_and(|id| {
             ["chronik", "chronik-console"].contains(&id.as_str()) || id.starts_with("adminclient-")
         });
-        self.0.send_modify(|standing| {
-            if *standing == Standing::Unknown {
-                *standing = if is_operator {
-                    Standing::Operator
+        self.0.send_modify(|kind| {
+            if *kind == ConnectionKind::Unknown {
+                *kind = if is_operator {
+                    ConnectionKind::Operator
                 } else {
-                    Standing::Application
+                    ConnectionKind::Application
                 };
             }
         });
@@ -61,7 +61,7 @@ impl Overflow {
         let _ = self
             .0
             .subscribe()
-            .wait_for(|standing| *standing != Standing::Application)
+            .wait_for(|kind| *kind != ConnectionKind::Application)
             .await;
     }
 
@@ -73,19 +73,19 @@ impl Overflow {
             () = self.expired(slots) => return,
         };
         drop(slot);
-        self.0.send_replace(Standing::Regular);
+        self.0.send_replace(ConnectionKind::Regular);
         std::future::pending().await
     }
 
     async fn expired(&self, slots: &ConnectionSlots) {
         let mut changes = self.0.subscribe();
         loop {
-            let standing = *changes.borrow_and_update();
+            let kind = *changes.borrow_and_update();
             let displaced = async {
-                match standing {
-                    Standing::Unknown => sleep(UNKNOWN_MIN).await,
-                    Standing::Operator | Standing::Regular => sleep(OPERATOR_MIN).await,
-                    Standing::Application => {}
+                match kind {
+                    ConnectionKind::Unknown => sleep(UNKNOWN_MIN).await,
+                    ConnectionKind::Operator | ConnectionKind::Regular => sleep(OPERATOR_MIN).await,
+                    ConnectionKind::Application => {}
                 }
                 slots.overflow.pressure().until_on().await;
             };
@@ -93,7 +93,7 @@ impl Overflow {
                 biased;
                 _ = changes.changed() => {}
                 () = displaced => return,
-                () = sleep(WAIT_MAX), if standing != Standing::Operator => return,
+                () = sleep(WAIT_MAX), if kind != ConnectionKind::Operator => return,
             }
         }
     }

@@ -38,7 +38,7 @@ impl Pipeline {
     }
 
     /// Whether another request may be read. An empty pipeline accepts a request of any size.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.is_empty() || (self.pending.len() < self.requests_max && self.bytes < self.bytes_max)
     }
 
@@ -135,16 +135,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_is_full_by_count_or_by_bytes() {
+    async fn the_pipeline_is_full_by_count_or_by_bytes() {
         for sizes in [&[1, 1, 1][..], &[60, 40], &[5000]] {
             let mut pipeline = Pipeline::new(3, 100);
             for size in sizes {
-                assert!(pipeline.has_room());
+                assert!(pipeline.has_capacity());
                 pipeline.push(ready("a"), *size);
             }
-            assert!(!pipeline.has_room(), "{sizes:?}");
+            assert!(!pipeline.has_capacity(), "{sizes:?}");
             next_text(&mut pipeline).await;
-            assert!(pipeline.has_room());
+            assert!(pipeline.has_capacity());
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::broker::Broker;
 /// The mechanism name of a client certificate in the audit log.
 const MECHANISM: &str = "SSL";
 /// The time limit of a handshake while other clients wait for a connection slot.
-const PRESSED_TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT_UNDER_PRESSURE: Duration = Duration::from_secs(2);
 
 /// Returns the halves of a new connection, after the handshake if its listener uses TLS. Returns `None` if the
 /// connection must be closed, and logs the reason.
@@ -51,8 +51,8 @@ async fn handshake(
     info: &ConnectionInfo,
 ) -> Result<(ReadHalf, WriteHalf), Option<String>> {
     let (read, write) = socket.into_split();
-    let pressed = async {
-        tokio::time::sleep(PRESSED_TIMEOUT).await;
+    let pressure_timeout = async {
+        tokio::time::sleep(TIMEOUT_UNDER_PRESSURE).await;
         node.budgets
             .connection_slots
             .regular
@@ -63,7 +63,7 @@ async fn handshake(
     let established = tokio::select! {
         biased;
         established = tls.context.accept(read, write) => established,
-        () = pressed => Err(HandshakeError::TimedOut),
+        () = pressure_timeout => Err(HandshakeError::TimedOut),
     };
     let anonymous = Principal::anonymous();
     let refuse = |subject: Option<&str>, reason: String| {

@@ -15,7 +15,7 @@ use crate::peer::handshake::Accepted;
 
 /// The admission status of a connection's caller. It changes with the metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Standing {
+pub(super) enum Admission {
     /// The caller has authenticated with the secret, needs no secret, or is a member.
     Admitted,
     /// This node has no metadata log yet, so it knows no members.
@@ -23,7 +23,7 @@ pub(super) enum Standing {
     NotMember,
 }
 
-impl Standing {
+impl Admission {
     pub(super) fn of(context: &PeerContext, accepted: &Accepted) -> Self {
         if accepted.has_secret {
             return Self::Admitted;
@@ -101,18 +101,18 @@ mod tests {
     fn a_member_is_known_by_its_node_id_and_its_directory() {
         let mut known = quorum(&[(1, 1, true, 9), (2, 0, true, 0), (4, 4, false, 9)]);
         known.leadership.leader = Some(member(5, 5));
-        for (claimed, standing) in [
-            (member(1, 1), Standing::Admitted),
-            (member(4, 4), Standing::Admitted),
-            (member(5, 5), Standing::Admitted),
-            (member(1, 11), Standing::NotMember),
-            (member(2, 0), Standing::NotMember),
-            (member(9, 9), Standing::NotMember),
+        for (claimed, verdict) in [
+            (member(1, 1), Admission::Admitted),
+            (member(4, 4), Admission::Admitted),
+            (member(5, 5), Admission::Admitted),
+            (member(1, 11), Admission::NotMember),
+            (member(2, 0), Admission::NotMember),
+            (member(9, 9), Admission::NotMember),
         ] {
-            assert_eq!(Standing::in_quorum(&known, claimed), standing, "{claimed}");
+            assert_eq!(Admission::in_quorum(&known, claimed), verdict, "{claimed}");
         }
-        let undecided = Standing::in_quorum(&quorum(&[]), member(1, 1));
-        assert_eq!(undecided, Standing::Undecided);
+        let undecided = Admission::in_quorum(&quorum(&[]), member(1, 1));
+        assert_eq!(undecided, Admission::Undecided);
     }
 
     #[test]
@@ -126,13 +126,13 @@ mod tests {
 
     #[test]
     fn other_callers_may_only_introduce_themselves_or_form_a_cluster_with_an_empty_node() {
-        let permitted = |standing: Standing| -> Vec<_> {
+        let permitted = |verdict: Admission| -> Vec<_> {
             let keys = (0..=u16::MAX).filter_map(PeerApiKey::from_code);
-            keys.filter(|key| standing.permits(Some(*key))).collect()
+            keys.filter(|key| verdict.permits(Some(*key))).collect()
         };
-        assert_eq!(permitted(Standing::NotMember), [PeerApiKey::Introduce]);
+        assert_eq!(permitted(Admission::NotMember), [PeerApiKey::Introduce]);
         let mut forming = RpcKind::ALL.map(PeerApiKey::Raft).to_vec();
         forming.extend([PeerApiKey::Introduce, PeerApiKey::Form]);
-        assert_eq!(permitted(Standing::Undecided), forming);
+        assert_eq!(permitted(Admission::Undecided), forming);
     }
 }

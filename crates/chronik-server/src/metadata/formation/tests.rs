@@ -45,7 +45,7 @@ async fn formation(dir: &std::path::Path, with_majority: bool) -> Formation {
     let raft = RaftNode::start(options).await.unwrap();
     let (rng, clock) = (env.rng.clone(), env.clock.clone());
     let peers = Peers::new(me, data_dir.cluster_id(), Secret::default(), rng, clock);
-    let part = Part {
+    let part = FormationSettings {
         voters: vec![voter(2), voter(3), voter(4)],
         join: Vec::new(),
         with_majority,
@@ -79,7 +79,7 @@ fn introduction(member: Member, cluster_id: ClusterId, has_state: bool) -> Intro
 }
 
 #[tokio::test]
-async fn a_choice_gives_way_to_a_lower_voter_until_it_has_begun() {
+async fn a_lower_voters_proposal_replaces_an_own_proposal_that_has_not_begun() {
     for has_begun in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let two = formation(dir.path(), false).await;
@@ -95,14 +95,17 @@ async fn a_choice_gives_way_to_a_lower_voter_until_it_has_begun() {
         let accepted = two.answer_form(&of_lower).await;
         assert_eq!(accepted.is_err(), has_begun, "{accepted:?}");
         if !has_begun {
-            assert!(two.begin(chosen).await.is_err(), "it belongs to another");
+            assert!(
+                two.begin(chosen).await.is_err(),
+                "the directory has accepted another cluster"
+            );
         }
         two.raft.shutdown().await;
     }
 }
 
 #[tokio::test]
-async fn a_choice_gives_way_to_a_cluster_that_exists_until_it_has_begun() {
+async fn an_existing_cluster_replaces_an_own_proposal_that_has_not_begun() {
     for has_begun in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let two = formation(dir.path(), true).await;
@@ -115,7 +118,7 @@ async fn a_choice_gives_way_to_a_cluster_that_exists_until_it_has_begun() {
         let formed = introduction(member(3), cluster(9), true);
         // No node is listening, so the join request fails.
         assert!(matches!(
-            two.follow(&voter(3), &formed).await,
+            two.join_existing(&voter(3), &formed).await,
             Waiting::Refused(_)
         ));
         let expected = if has_begun { chosen } else { cluster(9) };
@@ -132,17 +135,23 @@ async fn an_acceptance_ends_once_its_initiator_is_in_another_cluster() {
     let accepted = two.answer_form(&form(member(1), cluster(9), &two)).await;
     assert!(accepted.is_ok(), "{accepted:?}");
     let of_other = form(member(0), cluster(8), &two);
-    assert!(two.answer_form(&of_other).await.is_err(), "it counts once");
+    assert!(
+        two.answer_form(&of_other).await.is_err(),
+        "a voter accepts only one proposal"
+    );
 
     let before = two.data_dir.membership().await;
     let one = voter(1);
-    let told = |cluster_id| [(&one, introduction(member(1), cluster_id, false))];
-    two.let_go(before, &told(cluster(9))).await;
+    let responses = |cluster_id| [(&one, introduction(member(1), cluster_id, false))];
+    two.drop_abandoned_proposal(before, &responses(cluster(9)))
+        .await;
     assert_eq!(two.data_dir.membership().await, before);
     // A response from before this voter accepted the proposal is ignored.
-    two.let_go(Membership::default(), &told(cluster(8))).await;
+    two.drop_abandoned_proposal(Membership::default(), &responses(cluster(8)))
+        .await;
     assert_eq!(two.data_dir.membership().await, before);
-    two.let_go(before, &told(cluster(8))).await;
+    two.drop_abandoned_proposal(before, &responses(cluster(8)))
+        .await;
     assert_eq!(two.data_dir.membership().await, Membership::default());
     let accepted = two.answer_form(&of_other).await;
     assert!(accepted.is_ok(), "{accepted:?}");
@@ -150,28 +159,28 @@ async fn an_acceptance_ends_once_its_initiator_is_in_another_cluster() {
 }
 
 #[tokio::test]
-async fn a_directory_of_another_cluster_is_not_taken_in_and_says_what_to_do() {
+async fn a_directory_of_another_cluster_cannot_join_and_the_error_has_a_remedy() {
     let dir = tempfile::tempdir().unwrap();
     let two = formation(dir.path(), false).await;
     let accepted = two.answer_form(&form(member(1), cluster(8), &two)).await;
     assert!(accepted.is_ok(), "{accepted:?}");
     let before = two.data_dir.membership().await;
     let other = introduction(member(3), cluster(9), true);
-    let Waiting::Refused(why) = two.follow(&voter(3), &other).await else {
+    let Waiting::Refused(why) = two.join_existing(&voter(3), &other).await else {
         panic!("it belongs to another cluster");
     };
-    let told = format!(
+    let expected = format!(
         "this data directory belongs to cluster {}, proposed by {}; start that node too, or start with an empty data directory",
         cluster(8),
         member(1)
     );
-    assert_eq!(why, told);
+    assert_eq!(why, expected);
     assert_eq!(two.data_dir.membership().await, before);
     two.raft.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_majority_begins_only_where_that_was_said_and_once_it_has_waited() {
+async fn a_majority_forms_a_cluster_only_if_configured_and_after_waiting() {
     for with_majority in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let two = formation(dir.path(), with_majority).await;
@@ -184,7 +193,7 @@ async fn a_majority_begins_only_where_that_was_said_and_once_it_has_waited() {
 }
 
 #[tokio::test]
-async fn a_member_asks_the_others_of_its_metadata_log_and_whom_its_settings_name_besides() {
+async fn a_member_contacts_the_nodes_in_its_metadata_log_and_in_its_settings() {
     let dir = tempfile::tempdir().unwrap();
     let mut two = formation(dir.path(), false).await;
     let three = Voter {
@@ -216,25 +225,25 @@ async fn a_member_asks_the_others_of_its_metadata_log_and_whom_its_settings_name
 }
 
 #[test]
-fn an_absent_voter_stands_among_the_first_without_a_directory() {
+fn an_absent_voter_is_an_initial_voter_with_the_zero_directory_id() {
     let first = first_voters(&[voter(1), voter(2)], &[member(2)]);
-    let nobodys = Member {
+    let absent = Member {
         node_id: NodeId::new(1),
         directory_id: DirectoryId::new(Uuid::ZERO),
     };
-    assert!(first.into_keys().eq([nobodys, member(2)]));
+    assert!(first.into_keys().eq([absent, member(2)]));
 }
 
 #[tokio::test]
-async fn a_majority_that_may_begin_says_that_it_does_and_when() {
-    for (with_majority, told) in [
+async fn a_waiting_majority_explains_whether_and_when_it_forms_the_cluster() {
+    for (with_majority, expected) in [
         (true, "and form the cluster without them after 3 s"),
         (false, "start the others with --form-with-majority"),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let two = formation(dir.path(), with_majority).await;
         let why = two.explain(Waiting::For(vec![voter(4)]));
-        assert!(why.contains(told), "{why}");
+        assert!(why.contains(expected), "{why}");
         let why = two.explain(Waiting::For(vec![voter(3), voter(4)]));
         assert!(!why.contains("majority"), "{why}");
     }

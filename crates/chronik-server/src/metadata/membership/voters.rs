@@ -65,9 +65,13 @@ pub(super) fn next_change(
     };
     let handed_over = || {
         let is_eligible = |m: &MemberProgress| {
-            let is_rested = leader_leaves || !intent(m.member.node_id).maintenance;
+            let maintenance_allows = leader_leaves || !intent(m.member.node_id).maintenance;
             let stays = vote(&m.member) != Some(false);
-            should_hand_over && is_current(&m) && stays && is_rested && is_serving(&m.member)
+            should_hand_over
+                && is_current(&m)
+                && stays
+                && maintenance_allows
+                && is_serving(&m.member)
         };
         choose_successor(&is_eligible).map(Change::HandOver)
     };

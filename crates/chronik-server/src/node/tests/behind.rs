@@ -39,7 +39,7 @@ async fn register_other(broker: &Broker) -> BrokerEpoch {
     });
     let (_, answer) = submit(broker, register).await;
     let ControllerResponse::RegisterBroker(Ok(broker_epoch)) = answer else {
-        panic!("another answer: {answer:?}")
+        panic!("unexpected response: {answer:?}")
     };
     broker_epoch
 }
@@ -54,7 +54,11 @@ async fn set_other(broker: &Broker, broker_epoch: BrokerEpoch, status: WantedSta
 }
 
 /// Sends a request and returns all error codes in the response, including the zeros for success.
-async fn ask<R: Request>(node: Arc<Services>, version: i16, request: R) -> Vec<i16> {
+async fn response_error_codes<R: Request>(
+    node: Arc<Services>,
+    version: i16,
+    request: R,
+) -> Vec<i16> {
     let frame = encode_request(1, None, version, &request).unwrap();
     let bytes = frame.into_bytes().slice(4..);
     let mut reservation = node.budgets.requests.begin(bytes.len(), 1 << 20, false);
@@ -82,7 +86,7 @@ async fn ask<R: Request>(node: Arc<Services>, version: i16, request: R) -> Vec<i
     let admitted = api::admit(node, connection, frame).await;
     let answer = admitted.unwrap().await.unwrap();
     let Answer::Reply { reply, .. } = answer else {
-        panic!("it has no answer")
+        panic!("the request got no response")
     };
     let frame = reply.rope.into_bytes().slice(4..);
     let (_, answer) = decode_response::<R::Response>(version, &frame, Limits::default()).unwrap();
@@ -93,7 +97,7 @@ async fn ask<R: Request>(node: Arc<Services>, version: i16, request: R) -> Vec<i
 
 /// The other broker leads a new topic, and this node takes over. Before this node has applied the change, a client
 /// sends a request with the new leader epoch. The request must succeed.
-async fn serves_who_is_ahead<R: Request>(
+async fn assert_serves_client_with_newer_metadata<R: Request>(
     node: &Node,
     other: BrokerEpoch,
     topic: &str,
@@ -124,7 +128,11 @@ async fn serves_who_is_ahead<R: Request>(
     assert_eq!(led.leader, Some(me));
 
     let request = request(led.leader_epoch.get());
-    let mut answer = pin!(ask(Arc::clone(&node.services), version, request));
+    let mut answer = pin!(response_error_codes(
+        Arc::clone(&node.services),
+        version,
+        request
+    ));
     tokio::select! {
         biased;
         codes = &mut answer => panic!("{topic} is refused by an old image: {codes:?}"),
@@ -136,9 +144,9 @@ async fn serves_who_is_ahead<R: Request>(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_serves_clients_that_have_heard_of_it_before_itself() {
+async fn a_new_leader_serves_clients_whose_metadata_is_newer_than_its_own() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, _ended) = alone(dir.path()).await;
+    let (node, _ended) = start_single_node(dir.path()).await;
     let ready = tokio::time::timeout(DEADLINE, node.until_ready());
     ready.await.unwrap();
     let other = register_other(&node.broker).await;
@@ -157,7 +165,7 @@ async fn a_new_leader_serves_clients_that_have_heard_of_it_before_itself() {
         }],
         ..Default::default()
     };
-    serves_who_is_ahead(&node, other, "written", 9, produce).await;
+    assert_serves_client_with_newer_metadata(&node, other, "written", 9, produce).await;
     let fetch = |epoch| m::FetchRequest {
         topics: vec![m::fetch_request::FetchTopic {
             topic: "read".into(),
@@ -169,7 +177,7 @@ async fn a_new_leader_serves_clients_that_have_heard_of_it_before_itself() {
         }],
         ..Default::default()
     };
-    serves_who_is_ahead(&node, other, "read", 12, fetch).await;
+    assert_serves_client_with_newer_metadata(&node, other, "read", 12, fetch).await;
     let list_offsets = |epoch| m::ListOffsetsRequest {
         replica_id: -1,
         topics: vec![m::list_offsets_request::ListOffsetsTopic {
@@ -183,6 +191,6 @@ async fn a_new_leader_serves_clients_that_have_heard_of_it_before_itself() {
         }],
         ..Default::default()
     };
-    serves_who_is_ahead(&node, other, "listed", 7, list_offsets).await;
+    assert_serves_client_with_newer_metadata(&node, other, "listed", 7, list_offsets).await;
     node.shutdown().await;
 }

@@ -46,7 +46,7 @@ pub(in crate::remote) async fn run(context: &Context) {
         }
         context
             .remote
-            .facts
+            .backup_state
             .lock()
             .filling
             .clone_from(&pressure.filling);
@@ -79,8 +79,8 @@ mod tests {
     #[test]
     fn a_disk_is_filling_below_a_tenth_or_shortly_before_it_is_full() {
         let mut pressure = Pressure::default();
-        let looks = [(0, 500), (2, 480), (4, 400), (6, 400), (60, 99)];
-        let filling = looks.map(|(second, usable): (u64, u64)| {
+        let samples = [(0, 500), (2, 480), (4, 400), (6, 400), (60, 99)];
+        let filling = samples.map(|(second, usable): (u64, u64)| {
             let disks = BTreeMap::from([(
                 NodeId::new(1),
                 Disk {

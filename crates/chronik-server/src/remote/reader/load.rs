@@ -127,7 +127,7 @@ impl Remote {
 
     /// Runs requests to the store, and reports a problem while they are slow. They are not cancelled, because that
     /// would not stop their thread or their transfer.
-    async fn patiently<T>(
+    async fn run_reporting_delays<T>(
         &self,
         partition: &Partition,
         key: PartKey,
@@ -155,7 +155,8 @@ impl Remote {
         let reader = &self.reader;
         let clock = &self.node.env.clock;
         let throttle = &self.node.cold_reads;
-        let found = self.patiently(partition, key, self.find_index(partition, key.offset));
+        let found =
+            self.run_reporting_delays(partition, key, self.find_index(partition, key.offset));
         let Some(index) = found.await? else {
             return Ok(None);
         };
@@ -178,7 +179,7 @@ impl Remote {
 
         self.read_ahead(partition, key.at(span.end), ahead);
         let read = self.read_span(key.offset, &index, &span);
-        let batches = self.patiently(partition, key, read).await?;
+        let batches = self.run_reporting_delays(partition, key, read).await?;
         (reader.problems.lock()).on_read(partition.key(), key.offset..span.end, span.bytes());
         Ok(Some(Loaded { batches, index }))
     }

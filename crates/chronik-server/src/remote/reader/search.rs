@@ -41,7 +41,7 @@ impl Search {
 impl Remote {
     /// Runs requests to the store in a separate task, which holds its permit for as long as the store hangs. A timeout
     /// or a failure of the task is reported for `offset`.
-    async fn ask_store<T: Send + 'static>(
+    async fn request_from_store<T: Send + 'static>(
         &self,
         partition: &Partition,
         offset: Offset,
@@ -87,7 +87,7 @@ impl Remote {
         let own = Arc::clone(partition);
         let last = partition.log_offsets().log_start.plus(-1);
         let load = async move { remote.load_manifest(&own, last).await };
-        Box::pin(self.ask_store(partition, last, deadline, load)).await
+        Box::pin(self.request_from_store(partition, last, deadline, load)).await
     }
 
     /// The first offset that clients can read.
@@ -154,9 +154,11 @@ impl Remote {
         let remote = Arc::clone(self);
         let own = Arc::clone(partition);
         let search = async move { remote.search_chunks(&own, search).await };
-        Ok(Box::pin(self.ask_store(partition, start, deadline, search))
-            .await?
-            .or(local))
+        Ok(
+            Box::pin(self.request_from_store(partition, start, deadline, search))
+                .await?
+                .or(local),
+        )
     }
 
     async fn search_chunks(

@@ -271,7 +271,7 @@ impl Source<'_> {
         let read_bytes =
             (context.settings.sizes.chunk_bytes / READS_PER_CHUNK).min(plan.chunk_bytes);
         let read_bytes = usize::try_from(read_bytes).unwrap_or(usize::MAX);
-        let upto = plan.upto.expect("it was set before the first read");
+        let upto = plan.upto.expect("`upto` is set before the first read");
         let mut chunk = ChunkBuilder::new(plan.base, context.suffix());
         while plan.from < upto && chunk.bytes() < plan.chunk_bytes {
             let source = if plan.is_backlog {

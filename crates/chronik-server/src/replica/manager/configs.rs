@@ -18,8 +18,8 @@ impl ReplicaManager {
     pub(crate) async fn apply_configs(&self, image: &MetadataImage) {
         self.has_pending_durability.store(false, Ordering::Relaxed);
         let config = &*self.config;
-        let upkeep = BrokerSettings { image, config }.log_maintenance();
-        self.logs.set_maintenance(upkeep);
+        let maintenance = BrokerSettings { image, config }.log_maintenance();
+        self.logs.set_maintenance(maintenance);
         for topic in image.topics() {
             self.apply_config(image, topic).await;
         }
@@ -37,19 +37,19 @@ impl ReplicaManager {
     /// Applies a topic's configuration, with the broker's defaults, to the topic's partitions.
     pub(super) async fn apply_config(&self, image: &MetadataImage, topic: &TopicImage) {
         let config = log_config(image, &self.config, &topic.name);
-        let class = image.durability(&topic.name);
+        let durability = image.durability(&topic.name);
         let lists = ThrottleLists::of(image, topic);
-        for (id, told) in topic.partitions() {
+        for (id, registration) in topic.partitions() {
             consume_budget().await;
             let Ok(partition) = self.get(topic.id, id) else {
                 continue;
             };
             partition.log.set_config(config.clone());
             partition.set_throttled(ThrottledReplicas::of(image, topic, &lists, id));
-            self.apply_durability(&partition, class).await;
+            self.apply_durability(&partition, durability).await;
             let rules = produce_rules(image, &self.config, topic, id);
-            partition.set_rules(Arc::new(rules), told.leader_epoch);
-            if partition.log.durability() == class {
+            partition.set_rules(Arc::new(rules), registration.leader_epoch);
+            if partition.log.durability() == durability {
                 // The pending durability is cleared only now that the leader commits with the new durability.
                 partition.set_pending_durability(None);
             }
@@ -66,18 +66,18 @@ impl ReplicaManager {
 
     /// Changes a partition's durability. Returns once the records written under the old durability are durable, so that
     /// the first acknowledgement under a stronger durability is true.
-    async fn apply_durability(&self, held: &Partition, class: Durability) {
-        if held.log.durability() == class || held.log.is_offline() {
+    async fn apply_durability(&self, held: &Partition, wanted: Durability) {
+        if held.log.durability() == wanted || held.log.is_offline() {
             return;
         }
         let (topic, partition) = (&held.topic, held.partition);
-        match held.set_durability(class).await {
+        match held.set_durability(wanted).await {
             Ok(()) => {
-                tracing::info!(event = "durability_changed", %topic, %partition, durability = %class, "the partition's durability changed");
+                tracing::info!(event = "durability_changed", %topic, %partition, durability = %wanted, "the partition's durability changed");
             }
             Err(error) => {
                 self.has_pending_durability.store(true, Ordering::Relaxed);
-                if held.set_pending_durability(Some(class)).is_none() {
+                if held.set_pending_durability(Some(wanted)).is_none() {
                     tracing::error!(event = "durability_not_changed", %topic, %partition, %error, "cannot change the partition's durability; retrying");
                 }
             }

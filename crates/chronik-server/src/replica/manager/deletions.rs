@@ -65,15 +65,15 @@ impl ReplicaManager {
     /// its leader lacks, or, as in Kafka, if it was reassigned while this node was down or fenced. Call it only once
     /// the metadata has this process's registration, because older metadata may be outdated, and a partition that was
     /// assigned back to this node needs its log.
-    pub(super) async fn give_up_moved(
+    pub(super) async fn remove_reassigned(
         &self,
         partitions: &[(&TopicImage, PartitionId)],
         was_present: bool,
     ) {
-        let (mut whole_elsewhere, mut kept) = (Vec::new(), Vec::new());
+        let (mut complete_elsewhere, mut kept) = (Vec::new(), Vec::new());
         for (topic, id) in partitions {
-            let (key, told) = ((topic.id, *id), topic.partition(*id));
-            if told.is_none_or(|told| told.replicas.contains(&self.node)) {
+            let (key, registration) = ((topic.id, *id), topic.partition(*id));
+            if registration.is_none_or(|registration| registration.replicas.contains(&self.node)) {
                 continue;
             }
             let is_ahead = self.get(topic.id, *id).is_ok_and(|held| held.is_ahead());
@@ -83,11 +83,11 @@ impl ReplicaManager {
             // is being truncated.
             match self.logs.get(topic.id, *id) {
                 Some(log) if !was_present || is_ahead || log.is_offline() => kept.push(log),
-                Some(log) => whole_elsewhere.push(log),
+                Some(log) => complete_elsewhere.push(log),
                 None => {}
             }
         }
-        self.delete_moved(whole_elsewhere).await;
+        self.delete_moved(complete_elsewhere).await;
         self.set_aside(kept, REASSIGNED).await;
     }
 
@@ -127,18 +127,18 @@ impl ReplicaManager {
     /// Deletes a damaged log, so that the partition is replicated again. If the partition is being assigned back to
     /// this node, the log is kept as a stray directory instead, because it is from an earlier assignment and other
     /// replicas may lack its records. The same applies after an unclean election.
-    pub(super) async fn forget_damaged(
+    pub(super) async fn remove_damaged_log(
         &self,
         key: TopicIdPartition,
         topic: &TopicName,
-        told: &PartitionRegistration,
+        registration: &PartitionRegistration,
     ) {
         self.retire_partition(key);
         let log = Vec::from_iter(self.logs.get(key.0, key.1));
-        if told.adding.contains(&self.node) {
+        if registration.adding.contains(&self.node) {
             return self.set_aside(log, REASSIGNED).await;
         }
-        if told.unclean_epoch.is_some() {
+        if registration.unclean_epoch.is_some() {
             return self.set_aside(log, AFTER_UNCLEAN_ELECTION).await;
         }
         tracing::warn!(event = "damaged_log_replaced", %topic, partition = %key.1, "deleting a corrupt log to replicate it again from the leader");

@@ -24,10 +24,10 @@ impl ReplicaManager {
             let mut of_marker = Vec::with_capacity(partitions.len());
             for partition in partitions {
                 consume_budget().await;
-                let place = (codes.len(), of_marker.len());
+                let indexes = (codes.len(), of_marker.len());
                 of_marker.push(match self.append_marker(image, marker, partition) {
                     Ok(committed) => {
-                        waiting.extend(committed.map(|committed| (place, committed)));
+                        waiting.extend(committed.map(|committed| (indexes, committed)));
                         ErrorCode::None
                     }
                     Err(code) => code,

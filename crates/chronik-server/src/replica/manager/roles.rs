@@ -30,7 +30,7 @@ impl ReplicaManager {
         }
         let key = (topic.id, id);
         if broker_epoch.is_some() && self.can_replace_offline_log(key, state) {
-            self.forget_damaged(key, &topic.name, state).await;
+            self.remove_damaged_log(key, &topic.name, state).await;
         }
         let held = self.get(topic.id, id).ok();
         if let Some(held) = &held {
@@ -77,9 +77,9 @@ impl ReplicaManager {
         state: &PartitionRegistration,
     ) -> bool {
         let is_led = state.leader.is_some_and(|leader| leader != self.node);
-        let counts_here = state.isr.contains(&self.node) || state.elr.contains(&self.node);
+        let is_in_isr_or_elr = state.isr.contains(&self.node) || state.elr.contains(&self.node);
         let is_offline = (self.logs.get(topic, id)).is_some_and(|log| log.is_offline());
-        is_led && !counts_here && is_offline
+        is_led && !is_in_isr_or_elr && is_offline
     }
 
     fn open(

@@ -41,7 +41,11 @@ async fn manager(dir: &std::path::Path) -> Arc<ReplicaManager> {
 }
 
 /// Applies metadata records to the image, and the resulting delta to the manager.
-async fn decide(manager: &ReplicaManager, image: &mut MetadataImage, records: Vec<MetadataRecord>) {
+async fn apply_records(
+    manager: &ReplicaManager,
+    image: &mut MetadataImage,
+    records: Vec<MetadataRecord>,
+) {
     let before = image.clone();
     testing::apply(image, records);
     let delta = MetadataDelta::between(&before, image);
@@ -68,18 +72,18 @@ async fn a_partition_whose_log_cannot_be_opened_is_offline_until_the_stray_of_it
         .create(key, Durability::QuorumFsync, LogConfig::default());
     created.unwrap();
     let mut image = MetadataImage::default();
-    decide(&manager, &mut image, records(&name, id)).await;
+    apply_records(&manager, &mut image, records(&name, id)).await;
     let outcome = |id| manager.get(id, PartitionId::new(0)).map(|_| ());
     assert!(matches!(outcome(id), Err(PartitionError::Offline)));
     assert!(matches!(outcome(other), Err(PartitionError::Unknown)));
-    decide(&manager, &mut image, vec![broker(NODE)]).await;
+    apply_records(&manager, &mut image, vec![broker(NODE)]).await;
     assert!(manager.logs().get(other, PartitionId::new(0)).is_none());
     let held = manager.get(id, PartitionId::new(0)).unwrap();
     held.log.append(batch()).unwrap();
 }
 
 #[tokio::test]
-async fn a_log_gets_the_class_of_its_topic_at_a_start_though_no_configuration_names_it() {
+async fn a_log_gets_its_topics_durability_at_startup_even_without_a_config_record() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let key = PartitionKey {
@@ -91,13 +95,13 @@ async fn a_log_gets_the_class_of_its_topic_at_a_start_though_no_configuration_na
     let logs = manager.logs();
     let log = logs.create(key, Durability::QuorumMemory, LogConfig::default());
     let mut image = MetadataImage::default();
-    decide(&manager, &mut image, topic).await;
-    decide(&manager, &mut image, vec![broker(NODE)]).await;
+    apply_records(&manager, &mut image, topic).await;
+    apply_records(&manager, &mut image, vec![broker(NODE)]).await;
     assert_eq!(log.unwrap().durability(), Durability::QuorumFsync);
 }
 
 #[tokio::test]
-async fn what_moved_away_is_set_aside_by_a_new_process_and_deleted_by_one_that_was_there() {
+async fn a_reassigned_log_is_kept_as_a_stray_if_the_node_was_down_and_deleted_otherwise() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let (name, id) = (
@@ -122,20 +126,28 @@ async fn what_moved_away_is_set_aside_by_a_new_process_and_deleted_by_one_that_w
     };
     let set_aside = || set_aside(dir.path());
     let mut image = MetadataImage::default();
-    decide(&manager, &mut image, records(&name, id)).await;
+    apply_records(&manager, &mut image, records(&name, id)).await;
     let held = manager.get(id, partition).unwrap();
     held.log.append(batch()).unwrap();
-    decide(&manager, &mut image, vec![led_by_other(vec![OTHER])]).await;
-    assert_eq!(end(), Some(Offset::new(1)), "that may be long ago");
-    decide(&manager, &mut image, vec![broker(NODE), broker(OTHER)]).await;
+    apply_records(&manager, &mut image, vec![led_by_other(vec![OTHER])]).await;
+    assert_eq!(
+        end(),
+        Some(Offset::new(1)),
+        "the log stays until this process has registered"
+    );
+    apply_records(&manager, &mut image, vec![broker(NODE), broker(OTHER)]).await;
     assert_eq!((end(), set_aside()), (None, 1));
     let outcome = manager.get(id, partition).map(|_| ());
     assert!(matches!(outcome, Err(PartitionError::Unknown)));
-    decide(&manager, &mut image, vec![led_by_other(vec![OTHER, NODE])]).await;
-    assert_eq!(end(), Some(Offset::ZERO), "it begins anew");
+    apply_records(&manager, &mut image, vec![led_by_other(vec![OTHER, NODE])]).await;
+    assert_eq!(
+        end(),
+        Some(Offset::ZERO),
+        "the replica starts with an empty log"
+    );
     let held = manager.get(id, partition).unwrap();
     held.log.append(batch()).unwrap();
-    decide(&manager, &mut image, vec![led_by_other(vec![OTHER])]).await;
+    apply_records(&manager, &mut image, vec![led_by_other(vec![OTHER])]).await;
     assert_eq!((end(), set_aside()), (None, 1));
 }
 
@@ -162,7 +174,7 @@ fn led_alone((topic, partition): TopicIdPartition, epoch: i32) -> MetadataRecord
 }
 
 #[tokio::test]
-async fn who_leads_on_in_the_next_epoch_answers_the_writes_of_the_one_before() {
+async fn pending_writes_complete_only_if_the_leader_also_leads_the_next_epoch() {
     // If the epoch advances by two, another node may have led in between.
     for (epoch, outcome) in [(1, Ok(())), (2, Err(LeadershipLost))] {
         let dir = tempfile::tempdir().unwrap();
@@ -171,9 +183,9 @@ async fn who_leads_on_in_the_next_epoch_answers_the_writes_of_the_one_before() {
         let led = led(&manager, &mut image).await;
         let written = led.append(Acks::All, |log, _| log.append(batch()));
         let committed = written.unwrap().committed;
-        let committed = committed.expect("the other one does not have it");
+        let committed = committed.expect("the follower does not have the record yet");
         let changed = led_alone(led.key(), epoch);
-        decide(&manager, &mut image, vec![changed]).await;
+        apply_records(&manager, &mut image, vec![changed]).await;
         assert_eq!(committed.await.unwrap(), outcome, "epoch {epoch}");
     }
 }
@@ -215,19 +227,19 @@ async fn lone_leader(
     image: &mut MetadataImage,
 ) -> (Arc<Partition>, Committed) {
     let led = led(manager, image).await;
-    decide(manager, image, vec![min_isr(&led.topic, "2")]).await;
+    apply_records(manager, image, vec![min_isr(&led.topic, "2")]).await;
     let written = led.append(Acks::All, |log, _| log.append(batch()));
     let committed = written.unwrap().committed;
-    let committed = committed.expect("the other one does not have it");
+    let committed = committed.expect("the follower does not have the record yet");
     led.log.durable(Offset::new(1)).await;
     led.on_durable(Offset::new(1));
     let alone = led_with(led.key(), vec![NODE], vec![OTHER], 1);
-    decide(manager, image, vec![alone]).await;
+    apply_records(manager, image, vec![alone]).await;
     (led, committed)
 }
 
 #[tokio::test]
-async fn who_leads_no_more_commits_nothing_by_rules_that_came_later() {
+async fn a_former_leader_commits_nothing_under_a_min_isr_that_was_lowered_later() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let mut image = MetadataImage::default();
@@ -235,27 +247,30 @@ async fn who_leads_no_more_commits_nothing_by_rules_that_came_later() {
     // The manager gets both changes in one delta.
     let changed = led_by_other(led.key(), None);
     let lowered = min_isr(&led.topic, "1");
-    decide(&manager, &mut image, vec![lowered, changed]).await;
+    apply_records(&manager, &mut image, vec![lowered, changed]).await;
     assert_eq!(committed.await.unwrap(), Err(LeadershipLost));
 }
 
 #[tokio::test]
-async fn rules_count_with_the_replicas_in_sync_that_came_with_them() {
+async fn a_new_min_isr_applies_together_with_the_isr_of_the_same_delta() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let mut image = MetadataImage::default();
     let (led, mut committed) = lone_leader(&manager, &mut image).await;
     let joined = led_with(led.key(), vec![NODE, OTHER], Vec::new(), 2);
     let lowered = min_isr(&led.topic, "1");
-    decide(&manager, &mut image, vec![lowered, joined]).await;
-    assert!(committed.try_recv().is_err(), "the other one has nothing");
+    apply_records(&manager, &mut image, vec![lowered, joined]).await;
+    assert!(
+        committed.try_recv().is_err(),
+        "the follower has not replicated the record"
+    );
     let alone = led_with(led.key(), vec![NODE], Vec::new(), 3);
-    decide(&manager, &mut image, vec![alone]).await;
+    apply_records(&manager, &mut image, vec![alone]).await;
     assert_eq!(committed.await.unwrap(), Ok(()));
 }
 
 #[tokio::test]
-async fn who_was_added_again_does_not_hold_on_to_what_was_committed_before() {
+async fn a_replica_that_is_added_again_forgets_its_old_high_watermark() {
     for (adding, known) in [(vec![], 1), (vec![NODE], 0)] {
         let dir = tempfile::tempdir().unwrap();
         let manager = manager(dir.path()).await;
@@ -264,8 +279,8 @@ async fn who_was_added_again_does_not_hold_on_to_what_was_committed_before() {
             TopicId::new(Uuid::from_bytes([1; 16])),
         );
         let mut image = MetadataImage::default();
-        decide(&manager, &mut image, vec![broker(NODE), broker(OTHER)]).await;
-        decide(&manager, &mut image, records(&name, id)).await;
+        apply_records(&manager, &mut image, vec![broker(NODE), broker(OTHER)]).await;
+        apply_records(&manager, &mut image, records(&name, id)).await;
         let held = manager.get(id, PartitionId::new(0)).unwrap();
         let written = held.append(Acks::All, |log, _| log.append(batch()));
         if let Some(committed) = written.unwrap().committed {
@@ -283,7 +298,7 @@ async fn who_was_added_again_does_not_hold_on_to_what_was_committed_before() {
                 ..PartitionRegistration::default()
             },
         };
-        decide(&manager, &mut image, vec![added]).await;
+        apply_records(&manager, &mut image, vec![added]).await;
         assert_eq!(held.high_watermark(), Offset::new(known));
     }
 }
@@ -348,12 +363,12 @@ async fn registered(
             registration,
         },
     ];
-    decide(manager, image, begin).await;
+    apply_records(manager, image, begin).await;
     manager.get(id, partition).unwrap()
 }
 
 #[tokio::test]
-async fn what_is_set_for_brokers_counts_for_the_logs_until_it_is_taken_away() {
+async fn broker_configs_apply_to_the_logs_until_they_are_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let mut image = MetadataImage::default();
@@ -363,7 +378,7 @@ async fn what_is_set_for_brokers_counts_for_the_logs_until_it_is_taken_away() {
         ConfigResource::Broker(NODE),
         ConfigResource::Broker(OTHER),
     );
-    for (resource, value, counts) in [
+    for (resource, value, expected) in [
         (&all, Some("1000"), Some(1000)),
         (&own, Some("2000"), Some(2000)),
         (&other, Some("3000"), Some(2000)),
@@ -375,9 +390,9 @@ async fn what_is_set_for_brokers_counts_for_the_logs_until_it_is_taken_away() {
             name: "log.cleaner.io.max.bytes.per.second".to_owned(),
             value: value.map(str::to_owned),
         };
-        decide(&manager, &mut image, vec![changed]).await;
+        apply_records(&manager, &mut image, vec![changed]).await;
         let upkeep = manager.logs().upkeep();
-        assert_eq!(upkeep.cleaner_bytes_per_second, counts, "{resource:?}");
+        assert_eq!(upkeep.cleaner_bytes_per_second, expected, "{resource:?}");
     }
 }
 
@@ -393,7 +408,7 @@ async fn end_after(what: impl FnOnce(&Partition), unclean_epoch: Option<LeaderEp
     what(&led);
     let (topic, partition) = led.key();
     let changed = led_by_other(led.key(), unclean_epoch);
-    decide(&manager, &mut image, vec![changed]).await;
+    apply_records(&manager, &mut image, vec![changed]).await;
     let held = manager.get(topic, partition).unwrap();
     held.log.offsets().log_end
 }
@@ -418,7 +433,7 @@ fn led_by_other(
 }
 
 #[tokio::test]
-async fn what_was_written_to_a_topic_counts_until_it_is_deleted_also_after_a_leader_change() {
+async fn topic_traffic_metrics_survive_a_leader_change_and_end_with_the_topic() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let mut image = MetadataImage::default();
@@ -427,15 +442,15 @@ async fn what_was_written_to_a_topic_counts_until_it_is_deleted_also_after_a_lea
     assert!(written.is_ok());
     led.resign();
     let (topic, _) = led.key();
-    decide(&manager, &mut image, vec![led_by_other(led.key(), None)]).await;
-    let told = || {
+    apply_records(&manager, &mut image, vec![led_by_other(led.key(), None)]).await;
+    let metrics = || {
         crate::testing::scraped(|scrape| manager.traffic().add_metrics(scrape, &BTreeMap::new()))
     };
     let line = "\nchronik_topic_produced_records_total{topic=\"led\"} 1\n";
-    assert!(told().contains(line), "{}", told());
+    assert!(metrics().contains(line), "{}", metrics());
     let deleted = MetadataRecord::TopicDeleted { id: topic };
-    decide(&manager, &mut image, vec![deleted]).await;
-    assert!(!told().contains("\"led\""), "{}", told());
+    apply_records(&manager, &mut image, vec![deleted]).await;
+    assert!(!metrics().contains("\"led\""), "{}", metrics());
 }
 
 #[tokio::test]
@@ -447,7 +462,7 @@ async fn a_leader_that_resigned_keeps_its_log() {
 }
 
 #[tokio::test]
-async fn a_damaged_log_is_copied_anew_where_somebody_else_has_everything() {
+async fn a_damaged_log_is_replicated_again_if_another_node_leads() {
     let dir = tempfile::tempdir().unwrap();
     let before = manager(dir.path()).await;
     let led = led(&before, &mut MetadataImage::default()).await;
@@ -460,22 +475,22 @@ async fn a_damaged_log_is_copied_anew_where_somebody_else_has_everything() {
     let after = manager(dir.path()).await;
     let (id, partition) = led.key();
     assert!(after.logs().get(id, partition).unwrap().is_offline());
-    let copied = shared_with_other(&after, &mut MetadataImage::default(), OTHER).await;
-    assert!(!copied.log.is_offline());
-    assert_eq!(copied.log.offsets().log_end, Offset::ZERO);
+    let follower_replica = shared_with_other(&after, &mut MetadataImage::default(), OTHER).await;
+    assert!(!follower_replica.log.is_offline());
+    assert_eq!(follower_replica.log.offsets().log_end, Offset::ZERO);
 }
 
 #[tokio::test]
-async fn who_left_before_this_process_was_a_broker_may_have_left_long_ago() {
+async fn a_broker_fenced_before_this_process_registered_is_not_recently_fenced() {
     let dir = tempfile::tempdir().unwrap();
     let (manager, mut image) = (manager(dir.path()).await, MetadataImage::default());
-    decide(&manager, &mut image, vec![broker(OTHER)]).await;
+    apply_records(&manager, &mut image, vec![broker(OTHER)]).await;
     let fenced = MetadataRecord::BrokerChanged {
         node: OTHER,
         fenced: true,
         shutting_down: false,
     };
-    decide(&manager, &mut image, vec![fenced, broker(NODE)]).await;
+    apply_records(&manager, &mut image, vec![fenced, broker(NODE)]).await;
     assert!(!image.is_active(OTHER) && image.is_active(NODE));
     assert!(!manager.replication().is_recently_fenced(OTHER));
 }

@@ -91,10 +91,10 @@ impl Partition {
 
     /// Whether a rebuild must drop a response with `bytes` of records. The leader's log may be larger than
     /// the old one, so a rebuild can also run out of space during its turn.
-    pub(super) fn holds_rebuild_back(&self, state: &mut State, bytes: usize) -> bool {
+    pub(super) fn must_drop_rebuild_response(&self, state: &mut State, bytes: usize) -> bool {
         if bytes > 0 && state.cleanup.has_turn && self.is_rebuilding() {
             let (bytes, disk) = (bytes as u64, &self.replication.disk_space);
-            let fits = bytes <= disk.room_for_rebuild(self.log.size_bytes());
+            let fits = bytes <= disk.free_bytes_for_rebuild(self.log.size_bytes());
             state.cleanup.has_turn = fits;
             state.cleanup.refused_bytes = if fits { 0 } else { bytes };
         }
@@ -133,8 +133,8 @@ impl Partition {
     /// Returns the offset from which tombstones and markers are kept for the backup. The hold on a stuck backup times
     /// out, like the hold on an absent replica, and the backup then uploads the whole log again.
     fn backup_hold(&self, state: &State) -> Option<Offset> {
-        let (patience, (offset, since)) = (state.rules.backup_patience?, state.cleanup.backup_hold);
-        (self.replication.clock.now().since(since) < patience).then_some(offset)
+        let (timeout, (offset, since)) = (state.rules.backup_patience?, state.cleanup.backup_hold);
+        (self.replication.clock.now().since(since) < timeout).then_some(offset)
     }
 
     pub(in crate::replica) fn standing(&self) -> ReplicaStanding {
@@ -214,7 +214,7 @@ impl Partition {
     }
 
     /// On the follower: returns the rebuild step, if any, that must run before the records of a response are appended.
-    pub(super) fn step_before(&self, notice: &CleanupNotice) -> Option<RebuildStep> {
+    pub(super) fn step_before_append(&self, notice: &CleanupNotice) -> Option<RebuildStep> {
         // The leader's metadata may be ahead of this node's.
         self.replication.enable_cleanup();
         let offsets = self.log.offsets();
@@ -305,7 +305,7 @@ impl Partition {
     /// replica may lead.
     pub(crate) async fn prepare_to_lead(&self) -> bool {
         if self.is_rebuilding() && !self.log.is_offline() {
-            let _alone = self.changing.lock().await;
+            let _guard = self.changing.lock().await;
             match self.log.restore_old_log().await {
                 Ok(false) => {}
                 Ok(true) => {

@@ -107,7 +107,7 @@ impl Partition {
             self.rules().segment_bytes as u64,
             self.retention(),
         );
-        let room = match retention_bytes {
+        let growth = match retention_bytes {
             // A tiered log needs no space to grow, because its records are evicted early when the disk fills.
             _ if self.store().is_some() => Some(0),
             _ if self.is_compacted() => Some(size.max(segment)),
@@ -120,6 +120,7 @@ impl Partition {
         usage.segment_bytes += segment;
         usage.retention_ms = retention_ms;
         usage.due_bytes += due.map_or(0, |time| self.log.bytes_older_than(time));
-        usage.room_bytes = room.map(|room| room.saturating_add(usage.room_bytes.unwrap_or(0)));
+        usage.room_bytes =
+            growth.map(|growth| growth.saturating_add(usage.room_bytes.unwrap_or(0)));
     }
 }

@@ -225,7 +225,7 @@ impl Partition {
         let is_in_isr = isr.contains(&self.replication.node);
         let is_needed = self.replication.others_with_disk_space(isr) < min_isr;
         let is_compacted = state.rules.keys_required;
-        let is_held_back = self.holds_rebuild_back(state, part.records.len());
+        let is_held_back = self.must_drop_rebuild_response(state, part.records.len());
         let follower = state.follower_of_mut(leader);
         let Some(follower) = follower.filter(|f| f.leader_epoch() == epoch) else {
             return AfterFetch::Changing;
@@ -238,7 +238,10 @@ impl Partition {
         if is_held_back {
             return AfterFetch::Pause(follower.on_failed(now));
         }
-        if let Some(step) = part.cleanup.and_then(|notice| self.step_before(&notice)) {
+        if let Some(step) = part
+            .cleanup
+            .and_then(|notice| self.step_before_append(&notice))
+        {
             return self.start_step(state, leader, step);
         }
         let may_have_gaps = is_compacted || part.cleanup.is_some();

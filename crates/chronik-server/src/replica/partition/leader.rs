@@ -258,17 +258,17 @@ impl Partition {
         loop {
             // The future is created before the check, so that no notification is missed.
             let changed = deletions.notified();
-            let (low, shown) = {
+            let (low, visible_start) = {
                 let mut state = self.lock();
                 let live = self.replication.all_live_brokers();
                 let leader = state.leader().map_err(|error| of_partition(&error))?;
                 let own = self.log.offsets().log_start;
                 let low = leader.low_watermark(own, &|node| live.get(&node).copied());
-                let shown = state.start(own).unwrap_or(start);
-                (low, (!state.awaits_trim(start)).then_some(shown))
+                let visible_start = state.start(own).unwrap_or(start);
+                (low, (!state.awaits_trim(start)).then_some(visible_start))
             };
-            if let Some(shown) = shown.filter(|_| low >= start) {
-                return Ok(low.min(shown));
+            if let Some(visible_start) = visible_start.filter(|_| low >= start) {
+                return Ok(low.min(visible_start));
             }
             changed.await;
         }
@@ -329,7 +329,7 @@ impl Partition {
         let isr = isr.or_else(|| state.leader().ok().map(|leader| leader.isr()));
         match isr.map(<[NodeId]>::len) {
             Some(members) if members < min_isr => self.replication.all_live_brokers(),
-            Some(1) => self.replication.second_copy_brokers(&self.topic),
+            Some(1) => self.replication.second_replica_brokers(&self.topic),
             Some(_) | None => self.replication.isr_eligible_brokers(&self.topic),
         }
     }

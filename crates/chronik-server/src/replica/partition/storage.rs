@@ -119,7 +119,8 @@ impl Partition {
         CleanupStatus {
             compaction: self.is_compacted().then(|| self.log.compaction()),
             next_deletion: self.log.next_deletion().filter(|_| self.store().is_none()),
-            remote: (self.manifest()).map(|it| (it.bytes(), self.log.offsets().log_start)),
+            remote: (self.manifest())
+                .map(|manifest| (manifest.bytes(), self.log.offsets().log_start)),
         }
     }
 

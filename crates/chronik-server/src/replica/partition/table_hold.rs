@@ -60,7 +60,7 @@ impl Partition {
 
     /// Returns the first offset that is kept for the table, or `None` if the topic has no table or the hold has ended.
     pub(crate) fn table_hold(&self) -> Option<Offset> {
-        let Some(patience) = self.rules().table_patience else {
+        let Some(timeout) = self.rules().table_patience else {
             self.lock().table = None;
             return None;
         };
@@ -70,7 +70,7 @@ impl Partition {
         let hold = state
             .table
             .get_or_insert_with(|| TableHold::at(Offset::ZERO, now));
-        if hold.position >= committed || (!is_filling && now.since(hold.since) < patience) {
+        if hold.position >= committed || (!is_filling && now.since(hold.since) < timeout) {
             return Some(hold.position);
         }
         if !std::mem::replace(&mut hold.is_given_up, true) {

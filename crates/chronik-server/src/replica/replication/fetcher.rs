@@ -245,8 +245,8 @@ impl Fetcher {
             } else {
                 1
             };
-            let has_room = session.in_flight.len() < parked_max + UNPARKED_MAX;
-            if has_room {
+            let can_send = session.in_flight.len() < parked_max + UNPARKED_MAX;
+            if can_send {
                 session.changed.extend(self.source.dirty.take());
                 let now = clock.now();
                 session.end_pauses(now);
@@ -272,7 +272,7 @@ impl Fetcher {
                     });
                     (session.at_last_request, session.needs_request) = (session.received, false);
                     match self.send(&mut session.address, &request) {
-                        Ok(answer) => session.in_flight.push_back(answer),
+                        Ok(response) => session.in_flight.push_back(response),
                         Err(why) => return why,
                     }
                     continue;
@@ -280,19 +280,19 @@ impl Fetcher {
             }
             let pause = session.pauses.first().map(|(at, _)| *at);
             let pause = pause.into_iter().chain(session.grant_at).min();
-            let answer = async {
+            let response = async {
                 match session.in_flight.front_mut() {
-                    Some(answer) => answer.await,
+                    Some(response) => response.await,
                     None => std::future::pending().await,
                 }
             };
-            let answer = tokio::select! {
-                answer = answer => answer,
-                () = self.source.dirty.marked(), if has_room => continue,
-                () = clock.sleep_until(pause.unwrap_or_default()), if has_room && pause.is_some() => continue,
+            let response = tokio::select! {
+                response = response => response,
+                () = self.source.dirty.marked(), if can_send => continue,
+                () = clock.sleep_until(pause.unwrap_or_default()), if can_send && pause.is_some() => continue,
             };
             session.in_flight.pop_front();
-            match answer {
+            match response {
                 Ok(bytes) => {
                     if let Err(why) = session.apply_response(self, share, &bytes) {
                         return why;

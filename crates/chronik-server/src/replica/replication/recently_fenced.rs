@@ -12,7 +12,7 @@ use chronik_types::{BrokerEpoch, Instant, NodeId};
 /// partitions that it is moving to other brokers, and retries those only after a second. If librdkafka knew no other
 /// broker when it lost the leader, its first Metadata request may also come only a second later, so one second would be
 /// too short.
-const STILL_TOLD: Duration = Duration::from_millis(1200);
+const ADVERTISED_AFTER_FENCING: Duration = Duration::from_millis(1200);
 
 /// The brokers that were fenced a moment ago.
 #[derive(Debug, Default)]
@@ -28,14 +28,15 @@ impl RecentlyFenced {
         now: Instant,
     ) {
         self.0.extend(before.keys().map(|node| (*node, now)));
-        self.0
-            .retain(|node, at| !live.contains_key(node) && now.since(*at) < STILL_TOLD);
+        self.0.retain(|node, at| {
+            !live.contains_key(node) && now.since(*at) < ADVERTISED_AFTER_FENCING
+        });
     }
 
     /// Whether this fenced broker is still advertised to clients.
     pub(super) fn has(&self, node: NodeId, now: Instant) -> bool {
         let at = self.0.get(&node);
-        at.is_some_and(|at| now.since(*at) < STILL_TOLD)
+        at.is_some_and(|at| now.since(*at) < ADVERTISED_AFTER_FENCING)
     }
 }
 
@@ -44,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_leaves_is_told_a_moment_longer_unless_it_comes_back() {
+    fn a_broker_counts_as_recently_fenced_until_the_time_is_up_or_it_is_unfenced() {
         let at = |millis: u64| Instant::from_nanos(millis * 1_000_000);
         let live = |nodes: &[i32]| {
             let nodes = nodes
@@ -52,13 +53,13 @@ mod tests {
                 .map(|id| (NodeId::new(*id), BrokerEpoch::new(1)));
             nodes.collect::<BTreeMap<_, _>>()
         };
-        let mut left = RecentlyFenced::default();
-        left.note(&live(&[1, 2, 3]), &live(&[1]), at(0));
-        let told =
-            |left: &RecentlyFenced, now| [1, 2, 3].map(|id| left.has(NodeId::new(id), at(now)));
-        assert_eq!(told(&left, 1199), [false, true, true]);
-        assert_eq!(told(&left, 1200), [false; 3]);
-        left.note(&live(&[1]), &live(&[1, 3]), at(100));
-        assert_eq!(told(&left, 1199), [false, true, false]);
+        let mut fenced = RecentlyFenced::default();
+        fenced.note(&live(&[1, 2, 3]), &live(&[1]), at(0));
+        let advertised =
+            |fenced: &RecentlyFenced, now| [1, 2, 3].map(|id| fenced.has(NodeId::new(id), at(now)));
+        assert_eq!(advertised(&fenced, 1199), [false, true, true]);
+        assert_eq!(advertised(&fenced, 1200), [false; 3]);
+        fenced.note(&live(&[1]), &live(&[1, 3]), at(100));
+        assert_eq!(advertised(&fenced, 1199), [false, true, false]);
     }
 }

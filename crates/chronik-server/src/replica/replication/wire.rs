@@ -444,7 +444,7 @@ mod tests {
     };
 
     #[test]
-    fn requests_come_back_as_they_were() {
+    fn requests_round_trip() {
         let mut request = ReplicaFetchRequest::new(BrokerEpoch::new(4));
         assert!(request.is_empty());
         request.begin.push(Begin {
@@ -523,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_back_as_they_were_and_lengths_that_lie_are_refused() {
+    fn responses_round_trip_and_a_truncated_response_is_refused() {
         let part = |index, records: &'static [u8]| ReplicaFetchPartition {
             index,
             number: 1,

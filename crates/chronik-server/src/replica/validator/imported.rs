@@ -53,7 +53,8 @@ pub(crate) async fn validate_imported(
         let (at, header) = batch.map_err(|error| InvalidImport::Batch(log_end, error))?;
         let batch = records.slice(at..at + header.size());
         let offset = header.base_offset;
-        check_header(&header, &batch, log_end).map_err(|it| InvalidImport::Header(offset, it))?;
+        check_header(&header, &batch, log_end)
+            .map_err(|rule| InvalidImport::Header(offset, rule))?;
         let read = read_records(&header, &batch, codecs, allowance).await;
         let read = read.map_err(|CodecPoolBusy| InvalidImport::CodecPoolBusy)?;
         let bytes = read.map_err(|error| InvalidImport::Batch(offset, error))?;

@@ -226,7 +226,10 @@ impl<T> Ledger<T> {
                 is_large: true,
                 id: 0,
             };
-            let mut large = self.waiters.range(first_large..).map(|(_, one)| one.claim);
+            let mut large = self
+                .waiters
+                .range(first_large..)
+                .map(|(_, waiter)| waiter.claim);
             let (claim, next_rule) = match self.next_rule {
                 Rule::Oldest => (large.next()?, Rule::Newest),
                 Rule::Newest => (large.next_back()?, Rule::OldestEstablished),
@@ -326,7 +329,7 @@ mod tests {
         for (stalled, need) in sizes.into_iter().flat_map(|a| sizes.map(|b| (a, b))) {
             let mut ledger = Ledger::new(TOTAL);
             // Each request first reserves one byte, and then all that it needs.
-            let ask = |ledger: &mut Ledger<Claim>, claim: Claim| {
+            let grow = |ledger: &mut Ledger<Claim>, claim: Claim| {
                 let wanted = if claim.held == 0 { 1 } else { claim.need };
                 let held = ledger.try_grow(claim, wanted);
                 if held.is_none() {
@@ -342,7 +345,7 @@ mod tests {
                     let (whole, partial): (Vec<Claim>, Vec<Claim>) =
                         running.iter().partition(|claim| claim.held == claim.need);
                     holders.extend(whole);
-                    let grown = partial.into_iter().filter_map(|c| ask(&mut ledger, c));
+                    let grown = partial.into_iter().filter_map(|c| grow(&mut ledger, c));
                     let mut grown: Vec<_> = grown.collect();
                     grown.extend(ledger.grant());
                     running = Vec::from_iter(grown.into_iter().map(holding));

@@ -56,7 +56,7 @@ impl Departed {
             usage,
         );
         if self.weight > WEIGHT_MAX {
-            self.make_room();
+            self.shrink();
         }
     }
 
@@ -70,7 +70,7 @@ impl Departed {
         self.weight += known.topics.len();
     }
 
-    fn make_room(&mut self) {
+    fn shrink(&mut self) {
         let mut similar = BTreeMap::<Client, usize>::new();
         for client in self.clients.keys() {
             *similar.entry(generic(client)).or_default() += 1;

@@ -58,7 +58,7 @@ impl Clients {
                 flows.extend((rate > 0.0).then(|| (rate, verb, client.identity())));
             }
         }
-        flows.sort_by(|one, other| other.0.total_cmp(&one.0));
+        flows.sort_by(|flow, other| other.0.total_cmp(&flow.0));
         let named = flows
             .iter()
             .take(NAMED_MAX)
@@ -127,7 +127,7 @@ impl Clients {
                 && principal.is_none_or(|own| own.as_str() == client.principal.as_str())
                 && (topics.is_none() || usage.topics.iter().any(|((id, _), _)| is_wanted(id)))
         });
-        let mut room = TOPICS_MAX;
+        let mut topics_left = TOPICS_MAX;
         let clients = sums.iter().take(REPORTED_MAX).map_while(|(client, usage)| {
             let [writes, reads] =
                 [Direction::Write, Direction::Read].map(|wanted| {
@@ -139,7 +139,7 @@ impl Clients {
                         Some((name_of(*id)?, meter.amount(seconds)))
                     }))
                 });
-            room = room.checked_sub(writes.len() + reads.len())?;
+            topics_left = topics_left.checked_sub(writes.len() + reads.len())?;
             Some(ClientUse {
                 identity: client.identity(),
                 connections: usage.connections,

@@ -10,12 +10,12 @@ use chronik_protocol::generated as m;
 use chronik_raft::{Member, NoTransport, RaftNode, RaftOptions};
 use chronik_settings::Voter;
 
-use super::{Cluster, client, env, in_time, ready, three_vote};
+use super::{Cluster, client, env, in_time, ready, wait_for_three_voters};
 use crate::log;
 
 /// The message that a node logs if another node's voter list differs. The lists have the setting's format:
 /// `ID@HOST:PORT,...`.
-fn differ(other: i32, theirs: &[Voter], ours: &[Voter]) -> String {
+fn voter_mismatch_message(other: i32, theirs: &[Voter], ours: &[Voter]) -> String {
     let [theirs, ours] = [theirs, ours].map(|voters| {
         let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
         voters.join(",")
@@ -31,8 +31,11 @@ async fn voters_with_different_lists_name_both_and_form_a_cluster_once_they_agre
     let (one, two) = (cluster.start(1).await, cluster.start(2).await);
     let three = cluster.start_with(3, |config| config.voters.clone_from(&without_two));
     let three = three.await;
-    for told in [differ(3, &without_two, &all), differ(1, &all, &without_two)] {
-        in_time(&told, log::says(&told)).await;
+    for message in [
+        voter_mismatch_message(3, &without_two, &all),
+        voter_mismatch_message(1, &all, &without_two),
+    ] {
+        in_time(&message, log::says(&message)).await;
     }
     three.shutdown().await;
     for id in 1..=3 {
@@ -43,7 +46,7 @@ async fn voters_with_different_lists_name_both_and_form_a_cluster_once_they_agre
 
     let three = cluster.start(3).await;
     ready(&[&one, &two, &three]).await;
-    three_vote(&one).await;
+    wait_for_three_voters(&one).await;
     for node in [one, two, three] {
         node.shutdown().await;
     }
@@ -74,7 +77,7 @@ async fn finalise(data_dir: &Path, member: Member, feature: &str, level: i16) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_lacks_a_feature_level_says_why_and_sends_no_client_to_itself() {
+async fn a_broker_that_lacks_a_feature_level_logs_why_and_does_not_advertise_itself() {
     let cluster = Cluster::new();
     let one = cluster.start_with(1, |_| {}).await;
     ready(&[&one]).await;
@@ -83,14 +86,14 @@ async fn a_broker_that_lacks_a_feature_level_says_why_and_sends_no_client_to_its
     finalise(&cluster.data_dir(1), member, "chronik.version", 99).await;
 
     let one = cluster.start_with(1, |_| {}).await;
-    let told = "UNSUPPORTED_VERSION: Unable to register because the broker does not support finalized version 99 of chronik.version.";
-    in_time(told, log::says(told)).await;
+    let message = "UNSUPPORTED_VERSION: Unable to register because the broker does not support finalized version 99 of chronik.version.";
+    in_time(message, log::says(message)).await;
     let address = one.kafka_addresses()[0].to_string();
     let about_brokers = m::MetadataRequest {
         topics: Some(Vec::new()),
         ..Default::default()
     };
-    let names_nobody = async {
+    let no_brokers_listed = async {
         loop {
             let connection = Connection::connect(&address).await.unwrap();
             let answer = connection.call(&about_brokers, 12).await;
@@ -101,21 +104,21 @@ async fn a_broker_that_lacks_a_feature_level_says_why_and_sends_no_client_to_its
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    in_time("it names no broker", names_nobody).await;
+    in_time("it names no broker", no_brokers_listed).await;
     one.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lone_node_that_is_to_copy_all_topics_says_that_it_cannot_and_has_groups() {
+async fn a_single_node_with_replication_factor_3_logs_the_error_and_still_coordinates_groups() {
     let cluster = Cluster::new();
     let one = cluster.start_with(1, |config| config.default_replication_factor = Some(3));
     let one = one.await;
     ready(&[&one]).await;
     let client = client(&one).await;
-    let told = "topic=to-be-copied error=INVALID_REPLICATION_FACTOR: Unable to replicate the partition 3 time(s)";
+    let message = "topic=to-be-copied error=INVALID_REPLICATION_FACTOR: Unable to replicate the partition 3 time(s)";
     tokio::select! {
         made = client.topic("to-be-copied", IfMissing::Create) => panic!("{made:?}"),
-        () = in_time(told, log::says(told)) => {}
+        () = in_time(message, log::says(message)) => {}
     }
     let offsets = GroupOffsets::new();
     let coordinated = client.set_group_offsets("lone", &offsets);

@@ -20,10 +20,14 @@ impl GroupCoordinator {
         };
         for of in [OffsetsOf::GroupsWithMembers, OffsetsOf::GroupsWithout] {
             for shard in self.shards() {
-                let look = move |shard: &GroupShard| offsets(shard, of, left + 1);
-                let read = self.runtime.look(shard, look).await.unwrap_or_default();
+                let read_state = move |shard: &GroupShard| offsets(shard, of, left + 1);
+                let read = self
+                    .runtime
+                    .read_state(shard, read_state)
+                    .await
+                    .unwrap_or_default();
                 let cut = read.get(left).map(|offset| &offset.group);
-                for group in read.chunk_by(|one, other| one.group == other.group) {
+                for group in read.chunk_by(|previous, other| previous.group == other.group) {
                     let name = &group[0].group;
                     // The last member of a group may have left between the two passes.
                     if Some(name) != cut && groups.iter().all(|(seen, _)| seen != name.as_str()) {

@@ -12,7 +12,7 @@ use crate::replica::replication::wire::{
 };
 
 /// A leader's response that reports a divergence after the first record.
-fn cut_to_one() -> ReplicaFetchPartition {
+fn diverging_at_offset_one() -> ReplicaFetchPartition {
     let diverges = ReplicaFetchError::Diverges(Diverging {
         epoch: LeaderEpoch::new(0),
         end_offset: Offset::new(1),
@@ -27,25 +27,25 @@ fn cut_to_one() -> ReplicaFetchPartition {
 }
 
 #[tokio::test]
-async fn a_log_that_gets_another_class_is_not_cut_meanwhile() {
+async fn a_log_is_not_truncated_while_its_durability_changes() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let mut image = MetadataImage::default();
-    let copied = shared_with_other(&manager, &mut image, OTHER).await;
+    let follower_replica = shared_with_other(&manager, &mut image, OTHER).await;
     for _ in 0..2 {
-        copied.log.append(batch()).unwrap();
+        follower_replica.log.append(batch()).unwrap();
     }
     let in_memory = MetadataRecord::ConfigChanged {
-        resource: ConfigResource::Topic(copied.topic.clone()),
+        resource: ConfigResource::Topic(follower_replica.topic.clone()),
         name: "chronik.durability".to_owned(),
         value: Some("quorum-memory".to_owned()),
     };
     let ((), after) = tokio::join!(
         biased;
-        decide(&manager, &mut image, vec![in_memory]),
-        async { copied.on_fetch_response(OTHER, LeaderEpoch::new(0), &cut_to_one()) },
+        apply_records(&manager, &mut image, vec![in_memory]),
+        async { follower_replica.on_fetch_response(OTHER, LeaderEpoch::new(0), &diverging_at_offset_one()) },
     );
-    assert_eq!(copied.log.durability(), Durability::QuorumMemory);
+    assert_eq!(follower_replica.log.durability(), Durability::QuorumMemory);
     assert!(matches!(after, AfterFetch::Pause(_)), "{after:?}");
 }
 
@@ -79,7 +79,7 @@ fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), ReplicaFetchEr
 }
 
 #[tokio::test]
-async fn records_that_end_inside_the_leaders_first_batch_are_cut() {
+async fn a_follower_log_that_ends_inside_the_leaders_first_batch_is_truncated() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let led = led(&manager, &mut MetadataImage::default()).await;
@@ -101,13 +101,13 @@ async fn records_that_end_inside_the_leaders_first_batch_are_cut() {
 }
 
 #[tokio::test]
-async fn an_empty_log_of_before_an_unclean_election_begins_where_the_leaders_does() {
+async fn an_empty_log_from_before_an_unclean_election_restarts_at_the_leaders_log_start() {
     let epoch = LeaderEpoch::new(0);
-    let anew = ReplicaFetchError::OutOfRange {
+    let out_of_range = ReplicaFetchError::OutOfRange {
         log_start: Offset::ZERO,
     };
     for (unclean_epoch, isr, answer) in [
-        (Some(epoch), vec![NODE], Err(anew)),
+        (Some(epoch), vec![NODE], Err(out_of_range)),
         (Some(epoch), vec![NODE, OTHER], Ok(())),
         (None, vec![NODE], Ok(())),
     ] {
@@ -131,7 +131,7 @@ async fn an_empty_log_of_before_an_unclean_election_begins_where_the_leaders_doe
 }
 
 #[tokio::test]
-async fn a_new_leader_epoch_begins_with_the_log_that_the_one_before_has_cut() {
+async fn a_new_leader_epoch_waits_for_a_truncation_from_the_previous_epoch() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let (name, id) = (
@@ -156,12 +156,12 @@ async fn a_new_leader_epoch_begins_with_the_log_that_the_one_before_has_cut() {
             registration: led_in(1),
         },
     ];
-    decide(&manager, &mut image, begin).await;
+    apply_records(&manager, &mut image, begin).await;
     let held = manager.get(id, partition).unwrap();
     held.log.append(batch()).unwrap();
     held.log.append(batch()).unwrap();
     assert_eq!(
-        held.on_fetch_response(OTHER, LeaderEpoch::new(1), &cut_to_one()),
+        held.on_fetch_response(OTHER, LeaderEpoch::new(1), &diverging_at_offset_one()),
         AfterFetch::Changing
     );
     let again = MetadataRecord::PartitionChanged {
@@ -169,19 +169,19 @@ async fn a_new_leader_epoch_begins_with_the_log_that_the_one_before_has_cut() {
         partition,
         registration: led_in(2),
     };
-    decide(&manager, &mut image, vec![again]).await;
+    apply_records(&manager, &mut image, vec![again]).await;
     assert_eq!(held.log.offsets().log_end, Offset::new(1));
 }
 
 /// A re-elected leader refuses fetches from its previous epoch. When that response arrives, the follower may already be
 /// in the new epoch too.
 #[tokio::test]
-async fn an_answer_of_an_older_leader_epoch_does_not_stop_a_follower() {
+async fn a_response_from_an_older_leader_epoch_does_not_stop_a_follower() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let mut image = MetadataImage::default();
-    let copied = shared_with_other(&manager, &mut image, OTHER).await;
-    let (topic, partition) = copied.key();
+    let follower_replica = shared_with_other(&manager, &mut image, OTHER).await;
+    let (topic, partition) = follower_replica.key();
     let led_again = MetadataRecord::PartitionChanged {
         topic,
         partition,
@@ -193,7 +193,7 @@ async fn an_answer_of_an_older_leader_epoch_does_not_stop_a_follower() {
             ..PartitionRegistration::default()
         },
     };
-    decide(&manager, &mut image, vec![led_again]).await;
+    apply_records(&manager, &mut image, vec![led_again]).await;
     let fenced = ReplicaFetchPartition {
         index: 0,
         number: 0,
@@ -201,16 +201,19 @@ async fn an_answer_of_an_older_leader_epoch_does_not_stop_a_follower() {
         records: Bytes::new(),
         cleanup: None,
     };
-    let is_copied_after = |epoch| {
-        copied.on_fetch_response(OTHER, LeaderEpoch::new(epoch), &fenced);
-        matches!(copied.next_fetch(OTHER), NextFetch::From(_))
+    let is_fetching_after = |epoch| {
+        follower_replica.on_fetch_response(OTHER, LeaderEpoch::new(epoch), &fenced);
+        matches!(follower_replica.next_fetch(OTHER), NextFetch::From(_))
     };
-    assert!(is_copied_after(0));
-    assert!(!is_copied_after(1), "its own epoch is over");
+    assert!(is_fetching_after(0));
+    assert!(
+        !is_fetching_after(1),
+        "the follower's current epoch is fenced"
+    );
 }
 
 #[tokio::test]
-async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_written() {
+async fn a_follower_gets_the_high_watermark_and_log_start_without_new_records() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let led = led(&manager, &mut MetadataImage::default()).await;
@@ -249,7 +252,7 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
     // The follower reports an unchanged log start, because its log was busy when it learned of the deletion.
     let mut unmoved = ReplicaFetchRequest::new(BrokerEpoch::new(2));
     unmoved.offsets.push((1, request.begin[0].offsets));
-    let mut told = Vec::new();
+    let mut received = Vec::new();
     for request in [
         request,
         ReplicaFetchRequest::new(BrokerEpoch::new(2)),
@@ -260,24 +263,24 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
         let parts = decode_parts(&Bytes::from(answer.concat())).unwrap();
         let positions =
             |part: &ReplicaFetchPartition| (part.answer.log_start, part.answer.high_watermark);
-        told.push(parts.iter().map(positions).collect::<Vec<_>>());
+        received.push(parts.iter().map(positions).collect::<Vec<_>>());
         led.log.set_log_start(Offset::new(1)).await.unwrap();
         led.on_deleted();
     }
     let two = Some(Offset::new(2));
-    assert_eq!(told[0], [(Some(Offset::ZERO), two)]);
-    assert_eq!(told[1], [(Some(Offset::new(1)), two)]);
-    assert_eq!(told[2], told[1]);
+    assert_eq!(received[0], [(Some(Offset::ZERO), two)]);
+    assert_eq!(received[1], [(Some(Offset::new(1)), two)]);
+    assert_eq!(received[2], received[1]);
 }
 
 #[tokio::test]
-async fn a_follower_without_room_deletes_what_its_leader_has_deleted() {
+async fn a_follower_with_a_full_disk_still_advances_its_log_start() {
     let dir = tempfile::tempdir().unwrap();
     let (env, all) = (testing::env(), Some(u64::MAX));
     let manager = testing::replica_manager_with(NODE, &env, dir.path(), all).await;
-    let copied = shared_with_other(&manager, &mut MetadataImage::default(), OTHER).await;
+    let follower_replica = shared_with_other(&manager, &mut MetadataImage::default(), OTHER).await;
     for _ in 0..2 {
-        copied.log.append(batch()).unwrap();
+        follower_replica.log.append(batch()).unwrap();
     }
     let mut third = batch().batch.to_vec();
     third[..8].copy_from_slice(&2_i64.to_be_bytes());
@@ -294,14 +297,18 @@ async fn a_follower_without_room_deletes_what_its_leader_has_deleted() {
         records: third.into(),
         cleanup: None,
     };
-    let after = copied.on_fetch_response(OTHER, LeaderEpoch::new(0), &part);
+    let after = follower_replica.on_fetch_response(OTHER, LeaderEpoch::new(0), &part);
     assert!(matches!(after, AfterFetch::Pause(_)), "{after:?}");
-    assert_eq!(copied.log.offsets().log_start, Offset::new(1), "at once");
-    assert_eq!(copied.log.offsets().log_end, Offset::new(2));
+    assert_eq!(
+        follower_replica.log.offsets().log_start,
+        Offset::new(1),
+        "the log start advances at once"
+    );
+    assert_eq!(follower_replica.log.offsets().log_end, Offset::new(2));
 }
 
 #[tokio::test]
-async fn who_deletes_records_waits_for_a_full_disk_and_not_for_a_broker_that_was_fenced() {
+async fn delete_records_waits_for_a_follower_with_a_full_disk_but_not_for_a_fenced_one() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let mut image = MetadataImage::default();
@@ -310,7 +317,7 @@ async fn who_deletes_records_waits_for_a_full_disk_and_not_for_a_broker_that_was
         node: OTHER,
         full: true,
     };
-    decide(&manager, &mut image, vec![full]).await;
+    apply_records(&manager, &mut image, vec![full]).await;
     let written = led.append(Acks::Leader, |log, _| log.append(batch()));
     assert!(written.is_ok());
     for there_were_any in [true, false] {
@@ -324,7 +331,7 @@ async fn who_deletes_records_waits_for_a_full_disk_and_not_for_a_broker_that_was
         fenced: true,
         shutting_down: false,
     };
-    decide(&manager, &mut image, vec![fenced]).await;
+    apply_records(&manager, &mut image, vec![fenced]).await;
     let in_time = std::time::Duration::from_secs(30);
     let deleted = tokio::time::timeout(in_time, deleting).await;
     assert_eq!(deleted.unwrap().unwrap(), Ok(Offset::new(1)));

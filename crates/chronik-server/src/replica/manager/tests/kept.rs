@@ -31,7 +31,7 @@ async fn moved_away(
         partition,
         registration: led_by_other_in(2, &[OTHER]),
     };
-    decide(manager, image, vec![moved]).await;
+    apply_records(manager, image, vec![moved]).await;
     let is_here = manager.logs().get(topic, partition).is_some();
     (is_here, set_aside(dir))
 }
@@ -48,7 +48,7 @@ async fn with_damaged_log(dir: &std::path::Path) -> Arc<ReplicaManager> {
 }
 
 #[tokio::test]
-async fn a_damaged_log_is_set_aside_when_its_partition_moves_away() {
+async fn a_damaged_log_is_kept_as_a_stray_when_its_partition_is_reassigned() {
     let dir = tempfile::tempdir().unwrap();
     let manager = with_damaged_log(dir.path()).await;
     let mut image = MetadataImage::default();
@@ -57,13 +57,16 @@ async fn a_damaged_log_is_set_aside_when_its_partition_moves_away() {
         ..led_by_other_in(1, &[NODE, OTHER])
     };
     let held = registered(&manager, &mut image, leaderless).await;
-    assert!(held.log.is_offline(), "nobody else may have what is left");
+    assert!(
+        held.log.is_offline(),
+        "the log is kept, because no other replica may have its records"
+    );
     let left = moved_away(&manager, &mut image, held.key(), dir.path()).await;
     assert_eq!(left, (false, 1));
 }
 
 #[tokio::test]
-async fn a_log_that_has_what_its_leader_lacks_is_set_aside_when_its_partition_moves_away() {
+async fn a_log_ahead_of_its_leader_is_kept_as_a_stray_when_its_partition_is_reassigned() {
     // The leader's log ends either at the same offset as this node's, or before it.
     for (end, kept) in [(1, 0), (0, 1)] {
         let dir = tempfile::tempdir().unwrap();
@@ -79,7 +82,7 @@ async fn a_log_that_has_what_its_leader_lacks_is_set_aside_when_its_partition_mo
         if let Some(committed) = written.unwrap().committed {
             committed.await.unwrap().unwrap();
         }
-        decide(&manager, &mut image, vec![led_by_other(held.key(), None)]).await;
+        apply_records(&manager, &mut image, vec![led_by_other(held.key(), None)]).await;
         let diverges = ReplicaFetchError::Diverges(Diverging {
             epoch: LeaderEpoch::new(0),
             end_offset: Offset::new(end),
@@ -98,7 +101,7 @@ async fn a_log_that_has_what_its_leader_lacks_is_set_aside_when_its_partition_mo
 }
 
 #[tokio::test]
-async fn after_an_unclean_election_a_damaged_log_is_set_aside_and_replicated_again() {
+async fn after_an_unclean_election_a_damaged_log_is_kept_as_a_stray_and_replicated_again() {
     for adding in [vec![], vec![NODE]] {
         let dir = tempfile::tempdir().unwrap();
         let manager = with_damaged_log(dir.path()).await;
@@ -114,7 +117,7 @@ async fn after_an_unclean_election_a_damaged_log_is_set_aside_and_replicated_aga
 }
 
 #[tokio::test]
-async fn a_log_is_set_aside_when_its_partition_moves_away_while_this_node_is_fenced() {
+async fn a_log_is_kept_as_a_stray_if_its_partition_is_reassigned_while_the_node_is_fenced() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let mut image = MetadataImage::default();
@@ -126,7 +129,7 @@ async fn a_log_is_set_aside_when_its_partition_moves_away_while_this_node_is_fen
         fenced: true,
         shutting_down: false,
     };
-    decide(&manager, &mut image, vec![fenced]).await;
+    apply_records(&manager, &mut image, vec![fenced]).await;
     let left = moved_away(&manager, &mut image, led.key(), dir.path()).await;
     assert_eq!(left, (false, 1));
 }

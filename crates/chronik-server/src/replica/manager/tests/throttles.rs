@@ -67,7 +67,7 @@ impl Link {
                 },
             }),
         );
-        decide(&manager, &mut image, records).await;
+        apply_records(&manager, &mut image, records).await;
         let (requests, inbox) = mpsc::channel(64);
         let (outbox, answers) = mpsc::channel(1);
         tokio::spawn(follower_session::serve(
@@ -116,7 +116,7 @@ impl Link {
                 ..led_here(vec![NODE])
             },
         });
-        decide(&link.manager, &mut link.image, added.collect()).await;
+        apply_records(&link.manager, &mut link.image, added.collect()).await;
         link
     }
 
@@ -141,7 +141,7 @@ impl Link {
             name: name.to_owned(),
             value: value.map(str::to_owned),
         };
-        decide(&self.manager, &mut self.image, vec![changed]).await;
+        apply_records(&self.manager, &mut self.image, vec![changed]).await;
     }
 
     /// Sends a fetch request. Returns each partition that has records in the response, with its number of batches.
@@ -203,7 +203,11 @@ async fn a_paused_leader_throttle_stops_neither_in_sync_nor_unlisted_partitions(
         link.append(index);
     }
     assert_eq!(link.fetch(None).await, [(IN_SYNC, 1)]);
-    assert_eq!(link.fetch(None).await, [], "the link is never silent");
+    assert_eq!(
+        link.fetch(None).await,
+        [],
+        "the leader responds even without records"
+    );
 
     link.set(topic, LIST, Some("2:1")).await;
     assert_eq!(link.next_records(None).await, [(1, BATCHES + 1)]);
@@ -250,7 +254,7 @@ async fn link_with_move() -> Link {
             cause: MoveCause::Rebalance,
         }),
     });
-    decide(&link.manager, &mut link.image, planned.into()).await;
+    apply_records(&link.manager, &mut link.image, planned.into()).await;
     link
 }
 

@@ -112,7 +112,7 @@ impl Session {
         let turn = backlog.queue.next_turn(allowance)?;
         let streams = turn.streams.iter().map(|index| {
             let stream = self.streams.get(index);
-            let stream = stream.expect("a stream leaves the queue when it is forgotten");
+            let stream = stream.expect("a stream leaves the queue when it is closed");
             (*index, stream.clone())
         });
         let reads = read_turn(turn.throttles, turn.bytes.min(bytes_max), streams.collect());

@@ -166,7 +166,7 @@ mod tests {
     fn fill_link(
         backlog: Option<ThrottleSet>,
         (mb_per_s, round_trip_ms): (u64, u64),
-        (theirs, ours): (u32, usize),
+        (follower_limit, leader_limit): (u32, usize),
     ) -> (u64, Duration, usize) {
         let (mut flow, mut confirmations) =
             (Flow::default(), VecDeque::from([(Instant::default(), 0)]));
@@ -179,9 +179,9 @@ mod tests {
                 now,
                 Some(Window {
                     received,
-                    bytes: theirs,
+                    bytes: follower_limit,
                 }),
-                ours,
+                leader_limit,
             );
             while let bytes @ 1.. =
                 backlog.map_or_else(|| flow.in_sync_bytes_max(), |_| flow.backlog_bytes_max())
@@ -195,7 +195,7 @@ mod tests {
             in_flight = in_flight.max(flow.unconfirmed());
             assert!(
                 flow.in_sync_bytes_max() + flow.backlog_bytes_max() > 0,
-                "the other kind is held up"
+                "in-sync records and backlogs must not block each other"
             );
         }
         (flow.sent / 10_000_000, queue, in_flight)
