@@ -1,6 +1,7 @@
-//! Which right a request needs. The subjects `T-key` and `T-value` take the ACLs of the topic `T`, any other
-//! subject those of a topic with its name, in every context. Settings of a context need the cluster's.
-//! So does a change of any mode, because IMPORT lets a request choose among the ids of the whole context.
+//! Decides which permission a request needs. The subjects `T-key` and `T-value` use the ACLs of the topic `T`, and any
+//! other subject uses the ACLs of a topic with the same name. This holds in every context. The settings of a context
+//! use the cluster's ACLs. So does any change of a mode, because IMPORT lets a request choose among the ids of the
+//! whole context.
 
 use crate::request::Request;
 use crate::route::{Endpoint, Route};
@@ -8,7 +9,7 @@ use crate::subject::Subject;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
-    /// Whether the outcome can have records.
+    /// Whether the request can write records.
     pub writes: bool,
     pub right: Right,
     /// The operation's name in the audit log.
@@ -32,7 +33,7 @@ pub enum Operation {
     AlterConfigs,
 }
 
-/// Depends only on the method and the path.
+/// Returns the permission that a request needs, which depends only on its method and path.
 pub fn access(request: &Request) -> Access {
     use Endpoint::*;
     use Operation::{AlterConfigs, Delete, Read, Write};

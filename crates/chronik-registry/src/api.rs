@@ -30,10 +30,10 @@ use crate::settings::Mode;
 use crate::state::State;
 use crate::subject::{DEFAULT_CONTEXT, Subject};
 
-/// Above this estimate of the state's memory, only requests that remove something can write.
+/// When the estimated memory of the state reaches this limit, only requests that remove something may write.
 const STATE_BYTES_MAX: usize = 1 << 30;
 
-/// Error messages quote the request, which can be large.
+/// The maximum length of an error message. Messages quote the request, which can be large.
 const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// A response, and the records that must be committed before it is sent.
@@ -41,7 +41,7 @@ const MESSAGE_BYTES_MAX: usize = 16 << 10;
 pub struct Outcome {
     pub status: u16,
     pub body: Vec<u8>,
-    /// In order. They may be split into batches: the state after each of them is valid.
+    /// The records to append, in order. They may be split into batches, because the state is valid after each record.
     pub records: Vec<Record>,
 }
 
@@ -78,14 +78,14 @@ pub struct Environment<'a> {
     pub cluster_id: &'a str,
     /// Whether the client may read the subjects of a topic.
     pub may_read: &'a dyn Fn(&str) -> bool,
-    /// Whether the client may register under the subjects of a topic, which an alias leads to.
+    /// Whether the client may register under the subjects of a topic. It is checked for the target of an alias.
     pub may_write: &'a dyn Fn(&str) -> bool,
     /// Whether a topic validates its payloads against the schemas of a subject, given its context and name.
     pub validates_payloads: &'a dyn Fn(&str, &str) -> bool,
 }
 
-/// Handles a request whose [`access`](crate::access()) the caller has granted. Parsing can take long, so the
-/// caller uses a blocking thread.
+/// Handles a request. The caller must already have authorized its [`access`](crate::access()). Parsing can take long,
+/// so the caller uses a blocking thread.
 pub fn respond(state: &State, request: &Request, environment: Environment<'_>) -> Outcome {
     let outcome = Route::parse(request).and_then(|route| {
         let call = Call {
@@ -105,12 +105,12 @@ pub fn respond(state: &State, request: &Request, environment: Environment<'_>) -
     })
 }
 
-/// One request with all that its handler needs.
+/// One request, with everything that its handler needs.
 struct Call<'a> {
     state: &'a State,
     request: &'a Request,
     query: Query,
-    /// The context of the path prefix.
+    /// The context named in the path prefix, if any.
     context: Option<String>,
     parser: Parser<'a>,
     environment: Environment<'a>,
@@ -133,7 +133,7 @@ impl Call<'_> {
             ServerVersion => Ok(Outcome::json(
                 &json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "unknown" }),
             )),
-            // Serializers request a topic's associations first, and fall back to its name without any.
+            // Serializers request a topic's associations first. With an empty list, they fall back to the topic's name.
             Associations => Ok(Outcome::json(&json!([]))),
             ListContexts => self.list_contexts(),
             DeleteContext(context) => self.delete_context(&context),
@@ -185,12 +185,12 @@ impl Call<'_> {
         )))
     }
 
-    /// A subject in a query parameter.
+    /// Parses a subject from a query parameter. It defaults to the context of the request.
     fn qualify(&self, text: &str) -> Subject {
         Subject::parse_in(self.context.as_deref().unwrap_or(DEFAULT_CONTEXT), text)
     }
 
-    /// Follows the subject's alias, once.
+    /// Resolves an alias to its target. Only one level of aliases is followed.
     fn resolve(&self, subject: Subject) -> Result<Subject, Error> {
         let Some(target) = self.state.alias(&subject) else {
             return Ok(subject);
@@ -199,7 +199,8 @@ impl Call<'_> {
         Ok(target)
     }
 
-    /// The caller has checked the right to write for the alias only.
+    /// Runs `write` on the target of an alias. The caller has authorized the write only for the alias, so the target is
+    /// checked here.
     fn write_through_alias(
         &self,
         subject: Subject,
@@ -219,7 +220,7 @@ impl Call<'_> {
         )))
     }
 
-    /// The subject and, if it names no context, the subjects of its name in other contexts.
+    /// Returns the subject and, if it names no context, the subjects with the same name in the other contexts.
     fn with_fallbacks(&self, subject: &Subject) -> impl Iterator<Item = Subject> {
         let falls_back = subject.is_in_default_context() && !subject.is_context();
         let contexts = self.state.used_contexts().take_while(move |_| falls_back);
@@ -229,7 +230,7 @@ impl Call<'_> {
         std::iter::once(subject.clone()).chain(others)
     }
 
-    /// The mode of a scope that is about to change.
+    /// Returns the mode of a scope, or an error if that mode forbids changes.
     fn writable_mode(&self, scope: &Subject) -> Result<Mode, Error> {
         match self.state.mode(scope) {
             Mode::ReadOnly | Mode::ReadOnlyOverride => {
@@ -269,7 +270,7 @@ fn check_records(state: &State, records: &[Record]) -> Result<(), Error> {
     Ok(())
 }
 
-/// A scope at the start of a sentence.
+/// Names a scope, capitalized for the start of a sentence.
 fn describe(scope: &Subject) -> String {
     match scope.is_context() {
         true => format!("Context '{}'", scope.context),

@@ -1,4 +1,5 @@
-//! What an id stands for: a schema's text with its references, metadata and rules, and the GUID of these.
+//! The content that a schema id identifies: the schema's text, references, metadata and rules. Also computes the GUID
+//! of that content.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,17 +17,17 @@ pub(crate) const VERSION_PROPERTY: &str = "confluent:version";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Content {
-    /// Stored records can name a type that only a plug-in of another registry knows.
+    /// A string, because stored records can name a type that only a plug-in of another registry supports.
     pub(crate) schema_type: String,
     pub(crate) text: String,
     pub(crate) references: Vec<Reference>,
     pub(crate) metadata: Option<Metadata>,
-    /// Stored for the clients, which run the rules.
+    /// The registry only stores the rules. Clients run them.
     pub(crate) rule_set: Option<Value>,
 }
 
 impl Content {
-    /// Different contents can have one GUID, so a match is confirmed by comparing them.
+    /// Different contents can have the same GUID, so a GUID match must be confirmed by comparing the contents.
     pub(crate) fn guid(&self) -> Guid {
         let mut digest = Md5::new();
         digest.update(&self.text);
@@ -54,7 +55,7 @@ impl Content {
         Guid(u128::from_be_bytes(digest.finalize().into()))
     }
 
-    /// An empty rule set only keeps the previous version's rules from being inherited.
+    /// Removes an empty rule set. Its only purpose is to prevent inheriting the previous version's rules.
     pub(crate) fn drop_empty_rules(&mut self) {
         let is_empty =
             |rules: &Value| rules.is_null() || rules.as_array().is_some_and(Vec::is_empty);
@@ -73,7 +74,7 @@ impl Content {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Reference {
     pub(crate) name: String,
-    /// In the context of the referring schema, unless it names another.
+    /// The referenced subject. It is in the context of the referring schema, unless it names another context.
     pub(crate) subject: String,
     /// `-1` is the latest version. Registration replaces it with that version's number.
     pub(crate) version: i32,
@@ -126,7 +127,7 @@ pub(crate) fn merge_rule_sets(earlier: Value, later: Value) -> Value {
     Value::Object(merged)
 }
 
-/// The identity of a content in all contexts and registries.
+/// Identifies a schema's content across all contexts and registries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Guid(u128);
 

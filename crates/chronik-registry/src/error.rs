@@ -17,7 +17,7 @@ impl Error {
         Code::SchemaNotFound.with("Schema not found")
     }
 
-    /// Names the schema that the error is about.
+    /// Prefixes the message with the name of the schema that the error is about.
     pub(crate) fn about(self, what: impl std::fmt::Display) -> Self {
         self.code.with(format!("{what}: {}", self.message))
     }

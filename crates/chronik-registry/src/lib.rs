@@ -1,9 +1,9 @@
-//! The schema registry without I/O: the records of `_schemas`, the state that they replay into, and
-//! Confluent's REST API as a function from a request to a response and records.
+//! The schema registry without I/O: the records of `_schemas`, the state that replaying them builds, and Confluent's
+//! REST API as a function from a request to a response and records.
 //!
-//! The caller runs [`respond`] on committed state, lets one write run at a time, and sends a response
-//! only after its records are committed. An id is then never assigned to a second schema, through any
-//! failover or compaction.
+//! The caller runs [`respond`] on committed state, runs one write at a time, and sends a response only after its
+//! records are committed. This guarantees that an id is never assigned to a second schema, even across failovers and
+//! compaction.
 //!
 //! Absent: HTTP, authentication, and the parsers, which are in `chronik-schema`.
 
@@ -38,5 +38,5 @@ pub const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// The largest request body. Escapes and white space make a body larger than its record.
 pub const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// The largest key and value of one record, together. It fits a batch of 1 MiB.
+/// The maximum combined size of a record's key and value. Such a record fits in a 1 MiB batch.
 pub const RECORD_BYTES_MAX: usize = (1 << 20) - 1024;

@@ -1,11 +1,11 @@
-//! The names in a parsed schema that the registry needs: of its records, and of their fields.
+//! Extracts the names that the registry needs from a parsed schema: record names and field names.
 
 use chronik_schema::json::Json;
 use chronik_schema::{Format, Schema};
 use md5::{Digest, Md5};
 
-/// The names from which the record name strategies derive a subject: one for Avro, the `title` of a
-/// JSON Schema, and that of every Protobuf message.
+/// The names from which the record name strategies derive a subject: the type name of an Avro schema, the `title` of a
+/// JSON Schema, or the names of all Protobuf messages.
 pub(crate) fn record_names(schema: &Schema) -> Vec<String> {
     match schema.record_text() {
         Some(protobuf) => Declarations::of(&protobuf).messages,
@@ -13,7 +13,8 @@ pub(crate) fn record_names(schema: &Schema) -> Vec<String> {
     }
 }
 
-/// The fields of the outermost record, object or messages. `None` for a schema of another kind.
+/// Returns the field names of the outermost Avro record, JSON object or Protobuf messages, or `None` for any other kind
+/// of schema.
 pub(crate) fn top_level_fields(schema: &Schema) -> Option<Vec<String>> {
     if schema.format() == Format::Protobuf {
         return Some(Declarations::of(schema.canonical()).fields);
@@ -31,7 +32,8 @@ pub(crate) fn top_level_fields(schema: &Schema) -> Option<Vec<String>> {
     }
 }
 
-/// A digest in which two spellings of one schema agree, so that a lookup need not parse other schemas.
+/// A digest that is equal for all spellings of the same schema. A lookup uses it to skip non-matching versions without
+/// parsing them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape(Option<[u8; 16]>);
 
@@ -73,12 +75,12 @@ fn json_name(format: Format, canonical: &str) -> Option<String> {
     }
 }
 
-/// What a Protobuf file declares.
+/// The messages and fields that a Protobuf file declares.
 #[derive(Default)]
 struct Declarations {
-    /// Full names, with nested messages.
+    /// The full names of all messages, including nested messages.
     messages: Vec<String>,
-    /// Of the top-level messages.
+    /// The field names of the top-level messages.
     fields: Vec<String>,
 }
 
@@ -90,10 +92,11 @@ enum Block<'a> {
 }
 
 impl Declarations {
-    /// No subject is longer, and the limit keeps the names linear in the size of the text.
+    /// Longer names are skipped, because they cannot be subjects. The limit also keeps the total size of the names
+    /// linear in the size of the text.
     const NAME_BYTES_MAX: usize = crate::subject::SUBJECT_BYTES_MAX;
 
-    /// Canonical text has one declaration a line, indented by two spaces for each enclosing one.
+    /// Scans canonical text, which has one declaration per line, indented by two spaces for each enclosing declaration.
     fn of(canonical: &str) -> Self {
         use Block::{Message, Oneof, Other};
         let mut found = Self::default();

@@ -11,13 +11,13 @@ use crate::state::{State, Version};
 use crate::subject::{Subject, VersionKey};
 use crate::validation::Source;
 
-/// Direct and indirect references of one schema.
+/// The maximum number of direct and indirect references of one schema.
 const REFERENCES_MAX: usize = 1000;
 
-/// The text that one request can have parsed. A text counts each time that it is parsed.
+/// The maximum amount of text that is parsed for one request. A text counts each time that it is parsed.
 const PARSED_BYTES_MAX: usize = 32 << 20;
 
-/// What a text or a reference costs apart from its length.
+/// The fixed cost of a text or a reference, which is charged in addition to its length.
 const STEP_BYTES: usize = 64;
 
 pub(crate) struct Parser<'a> {
@@ -62,7 +62,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// The versions that a version refers to, directly or not.
+    /// The versions that a version refers to, directly or transitively.
     pub(crate) fn targets<'v>(&'v self, version: &'v Version) -> Result<Vec<&'v Version>, Error> {
         let imports = self.imports(&version.key.subject.context, &version.content.references)?;
         Ok(imports.into_iter().map(|(_, target)| target).collect())
@@ -91,7 +91,8 @@ impl<'a> Parser<'a> {
         self.parsed_bytes.get() > PARSED_BYTES_MAX
     }
 
-    /// All references, dependencies first. The first reference with a name defines that name.
+    /// Resolves all transitive references, dependencies first. If several references have the same name, the first is
+    /// used.
     fn imports<'r>(
         &'r self,
         context: &str,

@@ -111,7 +111,7 @@ impl Record {
     }
 }
 
-/// The meaning of a key. Other registries and releases spell one key in several ways.
+/// A parsed record key. Other registries and releases serialize the same key in several ways, called spellings here.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     Schema(VersionKey),
@@ -124,7 +124,7 @@ pub(crate) enum Key {
 }
 
 impl Key {
-    /// Compaction compares bytes, so the fields are in the order of Confluent's server.
+    /// Serializes the key with the field order of Confluent's server, because compaction compares keys byte by byte.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let quoted = |subject: &Subject| match subject.is_top_level() {
             true => Value::Null,
@@ -157,7 +157,7 @@ impl Key {
     }
 }
 
-/// A record that was read.
+/// The effect of a decoded record on the state.
 pub(crate) enum Change {
     Schema(Version),
     Config(Subject, Config),
@@ -166,18 +166,18 @@ pub(crate) enum Change {
     ClearSubject(Subject),
     Context(Arc<str>),
     MaxId(Arc<str>, i32),
-    /// The context and id of a schema that lost a race in Redpanda. A copy of the topic can make a good
-    /// record look the same, so the id is not assigned again.
+    /// The context and id of a schema whose write lost a race in Redpanda. The id is not assigned again, because in a
+    /// copy of the topic a valid record can look like such a write.
     Void(Arc<str>, i32),
     Tombstone,
 }
 
-/// Whether Karapace takes this value as a delete.
+/// Whether Karapace treats this value as a tombstone.
 pub(crate) fn is_empty(value: &[u8]) -> bool {
     matches!(value.trim_ascii(), b"" | b"null" | b"\"\"")
 }
 
-/// `None` is a record without effect: an unknown key type, or a write that lost a race in Redpanda.
+/// Decodes a record. Returns `None` if it has no effect: an unknown key type, or a write that lost a race in Redpanda.
 pub(crate) fn decode(
     offset: i64,
     key: &[u8],
@@ -212,7 +212,8 @@ pub(crate) fn decode(
     let Some(value) = value else {
         return Ok(Some((key, Change::Tombstone)));
     };
-    // A write that lost a race is after its expected offset. A copy of a compacted topic moves it before.
+    // A write that lost a race lands after its expected offset (`seq`). A record before that offset is valid, because
+    // copying a compacted topic lowers the offsets.
     let has_lost = fields.seq.is_some_and(|seq| seq < offset);
     Ok(match decode_value(key.clone(), value) {
         Ok(Change::Schema(lost)) if has_lost => {
@@ -237,7 +238,7 @@ fn decode_value(key: Key, bytes: &[u8]) -> Result<Change, String> {
         }
         Key::Mode(scope) => {
             let ModeValue { mode } = from_json("value", bytes)?;
-            // A mode of a later release refuses schemas until an operator sets another.
+            // An unknown mode from a later release is treated as read-only until an operator sets another mode.
             Change::Mode(scope, Mode::parse(&mode).unwrap_or(Mode::ReadOnly))
         }
         Key::DeleteSubject(subject) => {
@@ -292,7 +293,7 @@ struct KeyFields<'a> {
     version: Option<i32>,
     context: Option<String>,
     chronik_max_id: Option<String>,
-    /// The offset at which a Redpanda node expected its write.
+    /// The offset at which a Redpanda node expected its write to land.
     seq: Option<i64>,
 }
 

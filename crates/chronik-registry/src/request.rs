@@ -10,9 +10,9 @@ use crate::state::Filter;
 #[derive(Clone, Debug)]
 pub struct Request {
     pub method: String,
-    /// Still percent-encoded, because a subject can contain a slash.
+    /// The path, still percent-encoded because a subject can contain a slash.
     pub path: String,
-    /// Still percent-encoded, without the question mark.
+    /// The query string without the question mark, still percent-encoded.
     pub query: String,
     pub body: Vec<u8>,
     /// The wall clock, which a new version stores as its `ts`.
@@ -59,13 +59,13 @@ impl Query {
         self.all(name).next()
     }
 
-    /// Python clients send `True`.
+    /// Reads a boolean parameter. Case is ignored, because Python clients send `True`.
     pub(crate) fn flag(&self, name: &'static str) -> bool {
         let value = self.get(name);
         value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// The filter of `deleted`.
+    /// The version filter that the parameter `deleted` selects.
     pub(crate) fn filter(&self) -> Filter {
         match self.flag("deleted") {
             true => Filter::All,
@@ -73,7 +73,8 @@ impl Query {
         }
     }
 
-    /// The filter of `deleted` and `deletedOnly`, which the Python client spells `deleted_only`.
+    /// The version filter that the parameters `deleted` and `deletedOnly` select. The Python client sends the latter as
+    /// `deleted_only`.
     pub(crate) fn list_filter(&self) -> Filter {
         match self.flag("deletedOnly") || self.flag("deleted_only") {
             true => Filter::Deleted,
@@ -81,7 +82,7 @@ impl Query {
         }
     }
 
-    /// Applies `offset` and `limit`. A limit that is not positive is no limit.
+    /// Applies `offset` and `limit`. A limit of zero or less means no limit.
     pub(crate) fn page<I: Iterator>(
         &self,
         items: I,

@@ -1,4 +1,5 @@
-//! Maps a method and a path to an operation. Authorization and handling share this one reading of a path.
+//! Maps a method and a path to an operation. Authorization and request handling both use this parser, so they interpret
+//! a path the same way.
 
 use crate::content::Guid;
 use crate::error::{Code, Error};
@@ -57,7 +58,7 @@ pub(crate) enum Selector {
 impl Route {
     pub(crate) fn parse(request: &Request) -> Result<Self, Error> {
         let path = request.path.trim_matches('/');
-        // No route has this many segments, so the remainder in the last one matches none.
+        // No route has nine segments, so a longer path matches nothing even though its remainder is not split.
         let segments = path.splitn(9, '/').filter(|_| !path.is_empty());
         let segments = segments.map(decode).collect::<Result<Vec<_>, _>>()?;
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();

@@ -7,7 +7,7 @@ use crate::content::Metadata;
 
 pub(crate) const LEVEL_FIELD: &str = "compatibilityLevel";
 
-/// The fields of a CONFIG record, with those that this release does not know. None is `null`.
+/// The fields of a CONFIG record, including fields that this release does not know. No value is `null`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Config(pub(crate) Map<String, Value>);
 
@@ -80,12 +80,12 @@ impl Level {
         }
     }
 
-    /// Whether a new schema must read the data of earlier ones.
+    /// Whether a new schema must be able to read data written with earlier schemas.
     pub(crate) fn is_backward(self) -> bool {
         !matches!(self, Self::None | Self::Forward | Self::ForwardTransitive)
     }
 
-    /// Whether earlier schemas must read the data of a new one.
+    /// Whether earlier schemas must be able to read data written with a new schema.
     pub(crate) fn is_forward(self) -> bool {
         !matches!(self, Self::None | Self::Backward | Self::BackwardTransitive)
     }
@@ -105,7 +105,7 @@ pub(crate) enum Mode {
     /// On a context, it also overrides the modes of the context's subjects.
     ReadOnlyOverride,
     Import,
-    /// Confluent's paid server passes changes on to another registry. Chronik refuses them.
+    /// In this mode, Confluent's paid server forwards changes to another registry. Chronik rejects the changes.
     Forward,
 }
 

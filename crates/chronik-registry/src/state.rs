@@ -17,20 +17,22 @@ use crate::record::Key;
 use crate::settings::{Config, LEVEL_FIELD, Mode};
 use crate::subject::{GLOBAL_CONTEXT, Subject, VersionKey};
 
-/// What the records of `_schemas` replay into. A clone shares all memory.
+/// The state that results from replaying `_schemas`. A clone shares all memory with the original.
 #[derive(Clone, Default)]
 pub struct State {
-    /// Includes soft-deleted versions, as do the indexes.
+    /// The versions of each subject. This map and the indexes include soft-deleted versions.
     subjects: OrdMap<Subject, Versions>,
     version_count: usize,
     by_id: OrdSet<(i32, VersionKey)>,
-    /// Holds a version under its GUID, and under its digest if that differs.
+    /// Indexes each version under its GUID, and also under its `digest` if that differs.
     by_guid: OrdSet<(Guid, VersionKey)>,
     /// Pairs of a referenced version and a version that refers to it.
     referrers: OrdSet<(VersionKey, VersionKey)>,
-    /// An entry stays when its context is deleted, so that the context's ids do not start again.
+    /// The id counters of each context. An entry stays when its context is deleted, so that the context's ids are not
+    /// reused.
     ids: OrdMap<Arc<str>, Ids>,
-    /// The ids that were skipped for lost records, by the name that `removal` gives the topic that has lost them.
+    /// The number of ids that were skipped because records were lost, per topic id. The keys are `LOSSES_PREFIX`
+    /// followed by the topic id.
     skipped: OrdMap<Arc<str>, i32>,
     /// The contexts that have a CONTEXT record.
     contexts: OrdSet<Arc<str>>,
@@ -40,38 +42,41 @@ pub struct State {
     spellings: OrdSet<(Key, Vec<u8>)>,
     /// Versions that are not part of the state, although their records have no tombstone.
     dropped: OrdSet<VersionKey>,
-    /// Versions that were dropped because another schema had their id. It can name keys that have left
-    /// `dropped` since.
+    /// Versions that were dropped because another schema already had their id. Entries can be stale, so a key counts
+    /// only if it is still in `dropped`.
     duplicates: OrdSet<(i32, VersionKey)>,
-    /// The dropped versions that could return, and take an id, after a compaction.
+    /// The dropped versions that a replay after compaction could bring back, in which case they would claim an id.
     unstable: OrdSet<VersionKey>,
     /// Settings that are not part of the state, although their records have no tombstone.
     dropped_settings: OrdSet<Key>,
-    /// Why a record could not be read, by its key. A later record with that key replaces it.
+    /// The reason why each unreadable record could not be read, by record key. A later record with the same key
+    /// replaces the entry.
     unreadable: OrdMap<Vec<u8>, String>,
-    /// The first loss that no later record can repair.
+    /// The first loss of records that no later record can repair.
     damage: Option<Arc<str>>,
     bytes: usize,
 }
 
 impl State {
-    /// The number of subjects, with soft-deleted ones.
+    /// The number of subjects, including soft-deleted subjects.
     pub fn subject_count(&self) -> usize {
         self.subjects.len()
     }
 
-    /// The number of versions, with soft-deleted ones.
+    /// The number of versions, including soft-deleted versions.
     pub fn version_count(&self) -> usize {
         self.version_count
     }
 
-    /// Why writes are refused: a record that could not be read may hold an id.
+    /// Returns the reason why writes are refused, if they are. An unreadable or lost record blocks writes, because it
+    /// may have assigned an id.
     pub fn write_block(&self) -> Option<String> {
         let damage = self.damage.as_deref().map(str::to_owned);
         damage.or_else(|| self.unreadable.values().next().cloned())
     }
 
-    /// Why the topic should not be taken over as it is: writes would be blocked, or a version would be lost.
+    /// Returns the reason why Chronik should not take over the topic in its current state, if there is one: writes
+    /// would be blocked, or a version would be lost.
     pub fn handover_block(&self) -> Option<String> {
         self.write_block().or_else(|| {
             let mut duplicates = self.duplicates.iter();
@@ -133,7 +138,7 @@ impl State {
         })
     }
 
-    /// The subject `scope`, or the subjects of the context `scope`.
+    /// Returns `scope` itself if it is a subject, or all of its subjects if it is a context.
     pub(crate) fn subjects_in<'a>(
         &'a self,
         scope: &'a Subject,
@@ -177,7 +182,7 @@ impl State {
             .filter_map(|(_, key)| self.version(key))
     }
 
-    /// The versions that refer to `target` directly, with soft-deleted ones.
+    /// The versions that refer to `target` directly, including soft-deleted versions.
     pub(crate) fn referrers(&self, target: &VersionKey) -> impl Iterator<Item = &Version> {
         let first = (target.clone(), Subject::new("", "").at(i32::MIN));
         let pairs = self.referrers.range(first..);
@@ -186,7 +191,8 @@ impl State {
             .filter_map(|(_, key)| self.version(key))
     }
 
-    /// The highest id that the context ever had, or 0. A context of which all records are lost may have had any skipped one.
+    /// The highest id that the context ever had, or 0. It is at least the number of skipped ids, because a context
+    /// whose records were all lost may have used any of them.
     pub(crate) fn max_id(&self, context: &str) -> i32 {
         self.ids
             .get(context)
@@ -207,7 +213,7 @@ impl State {
         self.configs.get(scope).map(|config| &**config)
     }
 
-    /// The subject that this one is an alias of. An alias is followed once.
+    /// Returns the target if `subject` is an alias. Only one level of aliases is followed.
     pub(crate) fn alias(&self, subject: &Subject) -> Option<Subject> {
         let config = self.own_config(subject).filter(|_| !subject.is_context())?;
         Some(Subject::parse_in(&subject.context, config.text("alias")?))
@@ -219,7 +225,8 @@ impl State {
         scopes.filter_map(|scope| Some((scope, self.alias(scope)?)))
     }
 
-    /// Each field comes from the narrowest scope that sets it. The result has a level.
+    /// The effective configuration of a scope. Each field comes from the narrowest scope that sets it. The result
+    /// always has a compatibility level.
     pub(crate) fn config(&self, scope: &Subject) -> Config {
         let mut merged = Config::default();
         for enclosing in scopes(scope).iter().rev() {
@@ -263,11 +270,11 @@ fn scopes(scope: &Subject) -> [Subject; 3] {
     [scope.clone(), scope.whole_context(), global]
 }
 
-/// The versions of one subject by their numbers; at least one.
+/// The versions of one subject by version number. Never empty.
 #[derive(Clone, Default)]
 struct Versions {
     all: OrdMap<i32, Arc<Version>>,
-    /// Those that are not soft-deleted.
+    /// The numbers of the versions that are not soft-deleted.
     live: OrdSet<i32>,
 }
 
@@ -280,7 +287,7 @@ pub(crate) struct Version {
     pub(crate) guid: Guid,
     /// The GUID that this registry computes for the content.
     digest: Guid,
-    /// When it was registered. Imported versions, and those of some other registries, have none.
+    /// The registration time. Imported versions, and versions from some other registries, have none.
     pub(crate) timestamp_ms: Option<i64>,
     pub(crate) is_deleted: bool,
     /// Fields of the record that this release does not know.
@@ -318,7 +325,7 @@ impl Version {
     }
 }
 
-/// Which versions a request is about.
+/// Selects which versions a request applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Filter {
     Live,

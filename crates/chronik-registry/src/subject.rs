@@ -13,7 +13,7 @@ pub(crate) const DEFAULT_CONTEXT: &str = ".";
 /// The context whose settings apply to all others. It holds no schemas.
 pub(crate) const GLOBAL_CONTEXT: &str = ".__GLOBAL";
 
-/// As a prefix, it selects subjects in all contexts.
+/// A subject prefix that selects subjects in all contexts.
 pub(crate) const WILDCARD: &str = ":*:";
 
 pub(crate) const SUBJECT_BYTES_MAX: usize = 4096;
@@ -38,7 +38,7 @@ impl Subject {
         Self::parse_in(DEFAULT_CONTEXT, text)
     }
 
-    /// A text that names no context is a subject of `context`.
+    /// Parses a subject. If `text` names no context, the subject is in `context`.
     pub(crate) fn parse_in(context: &str, text: &str) -> Self {
         if !text.starts_with(":.") {
             return Self::new(context, text);

@@ -1,4 +1,4 @@
-//! Tags on the records and fields of a schema, by which clients choose the fields that a rule encrypts.
+//! Tags on the records and fields of a schema. Clients use them to select the fields that a rule encrypts.
 //!
 //! ```text
 //! format       a tag is in                         a record's path    a field's path
@@ -19,7 +19,8 @@ use crate::error::{Code, Error};
 
 const PROPERTY: &str = "confluent:tags";
 
-/// A path repeats those of the enclosing types, so all paths can be much longer than the schema.
+/// The maximum total size of a schema's paths. Each path repeats the paths of its enclosing types, so the total can be
+/// much larger than the schema.
 const PATH_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) type Tags = BTreeMap<Entity, Vec<String>>;
@@ -40,7 +41,7 @@ pub(crate) enum Kind {
     Field,
 }
 
-/// An entity with tags, as requests and responses spell it.
+/// An entity with its tags, in the JSON format of requests and responses.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Tagged {
     #[serde(rename = "schemaEntity")]
@@ -49,7 +50,7 @@ pub(crate) struct Tagged {
     pub(crate) tags: Vec<String>,
 }
 
-/// Every record and field that the schema's own text declares, also those without tags.
+/// Returns the tags of every record and field that the schema's own text declares, including entities without tags.
 pub(crate) fn read(schema: &Schema) -> Result<Tags, Error> {
     if schema.format() == Format::Protobuf {
         let entities = schema.protobuf_tags().into_iter();
@@ -110,7 +111,7 @@ fn walk(schema: &Schema, visit: &mut dyn FnMut(Entity, &mut Json)) -> Result<Jso
     Ok(json)
 }
 
-/// The parser of [`Json`] limits the depth.
+/// Visits the records and fields of a schema. The nesting limit of the [`Json`] parser bounds the recursion.
 struct Walker<'a> {
     visit: &'a mut dyn FnMut(Entity, &mut Json),
     path_bytes: usize,

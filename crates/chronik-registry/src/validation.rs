@@ -1,7 +1,7 @@
 //! Decides whether the schema id of a produced record belongs to the subject of its topic.
 //!
-//! A soft-deleted version still belongs to its subject, because consumers can still read it by id.
-//! Absent: the reading of ids from records, and caching, which are the broker's.
+//! A soft-deleted version still belongs to its subject, because consumers can still read it by id. Absent: reading ids
+//! from records, and caching. The broker does both.
 
 use chronik_schema::wire::SchemaId;
 use chronik_schema::{Format, Import, Invalid, Schema};
@@ -13,13 +13,13 @@ use crate::route::context_name;
 use crate::state::{State, Version};
 use crate::subject::{DEFAULT_CONTEXT, Subject};
 
-/// The key or the value of a topic's records.
+/// Where a schema id is used: in the key or the value of a topic's records.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage<'a> {
     pub topic: &'a str,
     pub is_key: bool,
     pub strategy: Strategy,
-    /// Without a context, the default one is tried first and then all others, as for a read by id.
+    /// If `None`, the default context is tried first and then all other contexts, as for a read by id.
     pub context: Option<&'a str>,
 }
 
@@ -30,11 +30,11 @@ pub enum Strategy {
     TopicName,
     /// The full name of the Avro record or of a Protobuf message, or the `title` of the JSON Schema.
     RecordName,
-    /// `TOPIC-` and that name.
+    /// `TOPIC-` followed by the name that `RecordName` uses.
     TopicRecordName,
 }
 
-/// All that is needed to parse a stored schema.
+/// Everything that is needed to parse a stored schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
     pub format: Format,
@@ -50,13 +50,13 @@ impl Source {
 }
 
 impl State {
-    /// Checks that the id belongs to the subject. The error is a reason for the producer.
-    /// The record name strategies parse the schema, which can take long.
+    /// Checks that the id belongs to the subject. The error is the message for the producer. The record name strategies
+    /// parse the schema, which can take long.
     pub fn check_id(&self, id: SchemaId, usage: Usage<'_>) -> Result<(), String> {
         self.member(id, usage).map(drop)
     }
 
-    /// As [`State::check_id`], and returns the schema.
+    /// Like [`State::check_id`], but also returns the schema.
     pub fn source(&self, id: SchemaId, usage: Usage<'_>) -> Result<Source, String> {
         let version = self.member(id, usage)?;
         let source = Parser::new(self).source(&version.key.subject.context, &version.content);
@@ -87,7 +87,7 @@ impl State {
         }
         let within = context.as_deref().unwrap_or(DEFAULT_CONTEXT);
         if usage.strategy == Strategy::TopicName {
-            // An alias can name a subject in a context that has no other use of this id.
+            // The loop above misses an alias whose own context does not contain this id, so the alias is checked here.
             let subject = Subject::new(within, &topic_subject(usage));
             let target = self.alias(&subject).filter(|target| !target.is_context());
             return target
@@ -125,7 +125,7 @@ fn topic_subject(usage: Usage<'_>) -> String {
     format!("{}-{part}", usage.topic)
 }
 
-/// The subjects under which a serializer can have registered the schema.
+/// The subjects under which a serializer could have registered the schema.
 fn subject_names(
     parser: &Parser<'_>,
     version: &Version,

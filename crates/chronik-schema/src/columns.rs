@@ -1,6 +1,6 @@
-//! A schema as a finite tree of column types, which says how to read the JSON of [`Schema::decode`].
+//! Converts a schema to a finite tree of column types, which describes how to read the JSON of [`Schema::decode`].
 //!
-//! What has no single type, refers to itself or is too large becomes [`ColumnType::Json`].
+//! A part of the schema that has no single type, refers to itself or is too large becomes [`ColumnType::Json`].
 
 #[cfg(test)]
 mod tests;
@@ -9,36 +9,37 @@ use std::sync::Arc;
 
 use crate::{Invalid, Parsed, Schema};
 
-/// Records, lists and maps around a column.
+/// The maximum number of records, lists and maps that may enclose a column.
 const DEPTH_MAX: usize = 16;
-/// A type that uses another twice, which does so too, doubles with each level.
+/// The maximum number of types to expand. If each type uses the next one twice, the tree doubles with each level.
 const TYPES_MAX: usize = 20_000;
-/// The digits of a decimal column.
+/// The number of digits in a decimal column.
 const DECIMAL_PRECISION: i32 = 38;
 
-/// Every column may be null.
+/// The type of a column. Every column may be null.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ColumnType {
     Boolean,
     Long,
     /// A number, or the string `NaN`, `Infinity` or `-Infinity`.
     Double,
-    /// At most 38 digits.
+    /// A decimal of at most 38 digits.
     Decimal {
         scale: u8,
     },
-    /// Kafka Connect's decimal in JSON: a number, or its unscaled bytes in base64. `kind` is a decimal or a symbol.
+    /// Kafka Connect's decimal in JSON: a number, or its unscaled bytes in base64. `kind` is `Decimal` or `Symbol`.
     ConnectDecimal {
         scale: i32,
         kind: Box<ColumnType>,
     },
     /// Debezium's record of a `scale` and an unscaled `value`, kept as the text of the number.
     VariableDecimal(Vec<ColumnField>),
-    /// ISO 8601, or perhaps days since 1970.
+    /// An ISO 8601 date or, if `takes_days` is set, also a count of days since 1970.
     Date {
         takes_days: bool,
     },
-    /// ISO 8601, or a count of such fractions of a second since 1970 if the schema gives the unit.
+    /// An ISO 8601 timestamp. If the schema gives the unit (`fraction_digits`), it may also be a count of that unit
+    /// since 1970.
     Timestamp {
         is_utc: bool,
         fraction_digits: Option<u32>,
@@ -46,16 +47,17 @@ pub enum ColumnType {
     Text,
     /// A string or a number, kept as text: an enum, a time of day or a decimal without a fixed scale.
     Symbol,
-    /// Base64.
+    /// Bytes in base64.
     Bytes,
     /// Any value, kept as JSON text.
     Json,
-    /// At least one field.
+    /// A record with at least one field.
     Record(Vec<ColumnField>),
     List(Box<ColumnType>),
-    /// Its keys are text.
+    /// A map whose keys are text.
     Map(Box<ColumnType>),
-    /// The only type of an Avro union beside null. A value may be wrapped in an object with this one key.
+    /// The only non-null type of an Avro union. A value may be wrapped in an object whose only key is the given branch
+    /// name.
     Branch(String, Box<ColumnType>),
 }
 
@@ -71,12 +73,12 @@ pub struct ColumnField {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FieldIdentity {
     Name,
-    /// In Avro.
+    /// An Avro field is recognized by its name or its aliases.
     Aliases {
         record: Arc<str>,
         aliases: Vec<String>,
     },
-    /// In Protobuf.
+    /// A Protobuf field is recognized by its number.
     Number {
         message: Arc<str>,
         number: u32,
@@ -84,7 +86,7 @@ pub enum FieldIdentity {
 }
 
 impl ColumnField {
-    /// A field that has only its name.
+    /// Creates a field that is identified only by its name.
     pub fn named(name: &str, kind: ColumnType) -> Self {
         Self {
             name: name.to_owned(),
@@ -95,7 +97,8 @@ impl ColumnField {
 }
 
 impl Schema {
-    /// Which message of a Protobuf schema, or which record of an Avro union, a payload holds. Otherwise 0.
+    /// Returns the index of the Protobuf message, or of the record in an Avro union, that a payload holds. Returns 0
+    /// for other schemas.
     pub fn message_of(&self, payload: &[u8]) -> Result<usize, Invalid> {
         match &self.0 {
             Parsed::Protobuf(schema) => schema.message_of(payload),
@@ -104,7 +107,7 @@ impl Schema {
         }
     }
 
-    /// The full name of that message or record, or the title of a JSON Schema.
+    /// The full name of the Protobuf message or Avro record with this index, or the title of a JSON Schema.
     pub fn type_name(&self, message: usize) -> Option<&str> {
         match &self.0 {
             Parsed::Avro(schema) => Some(schema.type_name(message)),
@@ -125,7 +128,7 @@ impl Schema {
 }
 
 impl ColumnType {
-    /// RFC 3339 and nothing else: the unit of a number would be a guess.
+    /// A timestamp that accepts only RFC 3339 text, because the unit of a number would be unknown.
     pub(crate) const ZONED_TEXT: Self = Self::Timestamp {
         is_utc: true,
         fraction_digits: None,
@@ -152,7 +155,7 @@ impl ColumnType {
         }
     }
 
-    /// The type of a field that Kafka Connect or Debezium has given this name.
+    /// Returns the column type for a logical type name of Kafka Connect or Debezium.
     pub(crate) fn of_connect_name(name: &str) -> Option<Self> {
         let timestamp = |is_utc, fraction_digits| Self::Timestamp {
             is_utc,
@@ -182,7 +185,7 @@ pub(crate) struct Walk {
 }
 
 impl Walk {
-    /// Expands the type with this id, unless it is within itself or a limit is reached.
+    /// Expands the type with this id. Returns `None` if the type is nested inside itself or a limit is reached.
     pub(crate) fn visit<T>(&mut self, id: usize, expand: impl FnOnce(&mut Self) -> T) -> Option<T> {
         self.types += 1;
         if self.types > TYPES_MAX || self.open.len() > crate::DEPTH_MAX || self.open.contains(&id) {
@@ -194,7 +197,7 @@ impl Walk {
         Some(expanded)
     }
 
-    /// Counts the fields that are not visited one by one.
+    /// Adds fields that are not visited individually to the count of expanded types.
     pub(crate) fn count(&mut self, types: usize) {
         self.types += types;
     }

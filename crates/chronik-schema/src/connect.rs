@@ -14,7 +14,7 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// Whether these bytes are worth parsing.
+    /// A cheap check of whether the bytes could be an envelope, before they are parsed.
     pub fn may_be(bytes: &[u8]) -> bool {
         let members = bytes
             .trim_ascii_start()
@@ -24,7 +24,7 @@ impl Envelope {
         members.starts_with(br#""schema""#) || members.starts_with(br#""payload""#)
     }
 
-    /// `None` for any other JSON.
+    /// Returns `None` if `json` is not an envelope.
     pub fn of(json: Json) -> Option<Self> {
         let Json::Object(mut members) = json else {
             return None;
@@ -69,7 +69,7 @@ fn column_type(schema: Option<&Json>, walk: &mut Walk) -> ColumnType {
         "array" => {
             walk.nested(|walk| ColumnType::List(column_type(schema.get("items"), walk).into()))
         }
-        // With other keys, a map is an array of pairs.
+        // Connect writes a map with non-string keys as an array of pairs.
         "map" if schema.get("keys").and_then(|keys| text(keys, "type")) == Some("string") => {
             walk.nested(|walk| ColumnType::Map(column_type(schema.get("values"), walk).into()))
         }

@@ -15,7 +15,7 @@ pub(crate) fn from_json(json: &Json) -> Option<(Decimal, i32)> {
     Some((decimal, scale))
 }
 
-/// A number, or a string where JSON parsers would refuse the number as too large.
+/// Returns a JSON number, or a string if JSON parsers would reject the number as too large.
 pub(crate) fn to_json(decimal: &Decimal) -> Json {
     match decimal.precision() as i64 - decimal.scale() {
         ..=300 => Json::Number(decimal.plain()),

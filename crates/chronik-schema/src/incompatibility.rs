@@ -7,7 +7,7 @@ use std::fmt;
 pub struct Incompatibility {
     /// The broken rule, such as `TYPE_MISMATCH`.
     pub rule: &'static str,
-    /// The field or type that breaks it; empty for the schema as a whole.
+    /// The field or type that breaks the rule, or empty for the schema as a whole.
     pub path: String,
     pub message: String,
 }

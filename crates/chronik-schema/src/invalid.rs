@@ -1,4 +1,4 @@
-//! The refusal of a schema or of a comparison.
+//! The error for a rejected schema or a failed comparison.
 
 use std::fmt;
 
@@ -24,7 +24,7 @@ impl Invalid {
         }
     }
 
-    /// Whether the schema or its references have too many bytes, which has an error code of its own.
+    /// Whether the schema or its references exceed the size limit. That case has its own error code.
     pub fn is_too_large(&self) -> bool {
         self.is_too_large
     }

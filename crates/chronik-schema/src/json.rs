@@ -1,7 +1,7 @@
 //! JSON that keeps the order of its keys and the text of its numbers.
 //!
-//! serde_json parses it. That crate's features for both would change every other use in the binary,
-//! so the text of each number is taken from the input.
+//! serde_json does the parsing. Its features that preserve key order and number text would affect every other use of it
+//! in the binary, so they stay off and the text of each number is taken from the input.
 
 use std::fmt::{self, Write};
 
@@ -13,7 +13,7 @@ use crate::Invalid;
 /// How deep serde_json lets arrays and objects be nested.
 pub const NESTING_MAX: usize = 127;
 
-/// Nested at most [`NESTING_MAX`] deep. `Display` writes it without spaces.
+/// A JSON value, nested at most [`NESTING_MAX`] levels deep. `Display` writes it without spaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Json {
     Null,
@@ -21,7 +21,7 @@ pub enum Json {
     Number(String),
     String(String),
     Array(Vec<Json>),
-    /// A repeated key has its first position and its last value.
+    /// A repeated key keeps its first position and its last value.
     Object(IndexMap<String, Json>),
 }
 
@@ -30,7 +30,7 @@ impl Json {
         Ok(Self::parse_with_loss(text)?.0)
     }
 
-    /// Also says what the result lacks, if a key is repeated.
+    /// Like `parse`, but also returns a description of the lost data if a key is repeated.
     pub fn parse_with_loss(text: &str) -> Result<(Self, Option<String>), Invalid> {
         let mut loss = None;
         let mut parser = serde_json::Deserializer::from_str(text);
@@ -112,7 +112,7 @@ impl Numbers<'_> {
     }
 }
 
-/// The second part names a repeated key.
+/// Builds a `Json` value from the parser's output. The second field receives a message if a key is repeated.
 struct Reader<'a, 'b>(&'a mut Numbers<'b>, &'a mut Option<String>);
 
 impl<'de> DeserializeSeed<'de> for Reader<'_, '_> {

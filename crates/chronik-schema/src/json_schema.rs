@@ -37,7 +37,7 @@ pub(crate) struct Parsed {
     /// The canonical text of each referenced schema, by its name.
     imports: BTreeMap<String, String>,
     graph: Graph,
-    /// Built for the first payload. A schema that has no validator can still be registered.
+    /// Built when the first payload arrives. A schema for which no validator can be built can still be registered.
     validator: OnceLock<Result<Validator, Invalid>>,
 }
 
@@ -73,13 +73,13 @@ impl Parsed {
         }
     }
 
-    /// Any JSON is shown, also if it does not conform to the schema.
+    /// Decodes any JSON, even if it does not conform to the schema.
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<(String, Option<String>), Invalid> {
         let (json, loss) = Json::parse_with_loss(instance::text(payload)?)?;
         Ok((json.to_string(), loss))
     }
 
-    /// The title, or else the reference that the schema consists of.
+    /// Returns the label (title or `$ref`) of the node that the root refers to, or else the label of the root.
     pub(crate) fn type_name(&self) -> Option<&str> {
         [self.graph.target(model::ROOT), model::ROOT]
             .into_iter()
@@ -117,7 +117,7 @@ impl Parsed {
         self.validate(&payload).map(|()| payload)
     }
 
-    /// The order of keys counts, as it does in a lookup on Confluent's server.
+    /// The order of keys matters, as it does in a lookup on Confluent's server.
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         self.canonical == other.canonical && self.imports == other.imports
     }

@@ -66,7 +66,7 @@ enum Parsed {
 }
 
 impl Schema {
-    /// `imports` holds all transitive references, each after the ones that it depends on.
+    /// Parses a schema. `imports` holds all transitive references, each after the references that it depends on.
     pub fn parse(format: Format, text: &str, imports: &[Import]) -> Result<Self, Invalid> {
         limits::check_sizes(text, imports)?;
         let text = &clean(text);
@@ -82,8 +82,8 @@ impl Schema {
         }))
     }
 
-    /// Checks what only a new schema must meet: valid names and defaults in Avro. Stored and
-    /// imported schemas can be older than those rules, and their records must stay readable.
+    /// Checks the rules that apply only to new schemas: valid names and defaults in Avro. Stored and imported schemas
+    /// can predate these rules, and their records must stay readable.
     pub fn check_new(&self) -> Result<(), Invalid> {
         match &self.0 {
             Parsed::Avro(schema) => schema.check_new(),
@@ -108,7 +108,7 @@ impl Schema {
         }
     }
 
-    /// The text for `normalize=true`: what has no meaningful order is sorted.
+    /// The text for `normalize=true`, in which elements whose order has no meaning are sorted.
     pub fn normalized(&self) -> String {
         match &self.0 {
             Parsed::Avro(schema) => schema.normalized(),
@@ -117,7 +117,7 @@ impl Schema {
         }
     }
 
-    /// The text of an Avro schema with the types of its references defined in it.
+    /// The text of an Avro schema with the definitions of its referenced types inlined.
     pub fn resolved(&self) -> Result<Option<String>, Invalid> {
         match &self.0 {
             Parsed::Avro(schema) => schema.resolved().map(Some),
@@ -125,7 +125,8 @@ impl Schema {
         }
     }
 
-    /// The text that declares the messages of a Protobuf schema's records: its own, or that of its public import.
+    /// The text of the Protobuf file that declares the records' messages: the schema itself, or its public import if
+    /// the schema has no messages.
     pub fn record_text(&self) -> Option<String> {
         match &self.0 {
             Parsed::Protobuf(schema) => Some(schema.record_text()),
@@ -141,7 +142,7 @@ impl Schema {
         }
     }
 
-    /// Whether both describe the same thing once their references are resolved.
+    /// Whether both schemas describe the same types once their references are resolved.
     pub fn is_equivalent(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (Parsed::Avro(one), Parsed::Avro(other)) => one.is_equivalent(other),
@@ -151,8 +152,8 @@ impl Schema {
         }
     }
 
-    /// Whether `stored` is what Karapace keeps of this schema, given the same references. It sorts the keys
-    /// and reprints the numbers of JSON, and drops most options and the services of a descriptor.
+    /// Whether `stored` is the form in which Karapace stores this schema, given the same references. Karapace sorts the
+    /// keys and reprints the numbers of JSON, and drops most options and the services of a descriptor.
     pub fn is_rewritten_as(&self, stored: &Self) -> bool {
         let json = |of: &Self| serde_json::from_str::<serde_json::Value>(of.canonical()).ok();
         match (&self.0, &stored.0) {
@@ -164,8 +165,8 @@ impl Schema {
         }
     }
 
-    /// Why a reader with this schema cannot read what was written with `writer`; empty if it can.
-    /// Fails if the comparison exceeds its limits.
+    /// Returns the reasons why a reader with this schema cannot read data written with `writer`. The list is empty if
+    /// the reader can. Fails if the comparison exceeds its limits.
     pub fn incompatibilities(&self, writer: &Self) -> Result<Vec<Incompatibility>, Invalid> {
         match (&self.0, &writer.0) {
             (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.incompatibilities(writer),

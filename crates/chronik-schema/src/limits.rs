@@ -5,9 +5,9 @@ use crate::{Import, Invalid};
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 /// How deep types may be nested.
 pub const DEPTH_MAX: usize = 64;
-/// How many schemas one schema may refer to, directly or not.
+/// How many schemas one schema may refer to, directly or transitively.
 pub const IMPORTS_MAX: usize = 1_000;
-/// The size of all of those together.
+/// The maximum total size of the schemas that one schema refers to.
 pub const IMPORT_BYTES_MAX: usize = 16 << 20;
 const STEPS_MAX: usize = 2_000_000;
 const STEPS_PER_PAYLOAD_BYTE: usize = 64;
@@ -15,8 +15,8 @@ const DECODED_BYTES_BASE: usize = 2 * TEXT_BYTES_MAX;
 const DECODED_BYTES_PER_PAYLOAD_BYTE: usize = 256;
 const DECODED_BYTES_MAX: usize = 128 << 20;
 
-/// The JSON that a payload of this size may decode to. Defaults and names make the text larger than the
-/// record: two bytes can hold a message of a thousand fields.
+/// The maximum size of the JSON that a payload of this size may decode to. Defaults and field names make the JSON
+/// larger than the payload: two bytes can hold a message of a thousand fields.
 pub(crate) fn decoded_bytes_max(payload_bytes: usize) -> usize {
     let allowance = payload_bytes.saturating_mul(DECODED_BYTES_PER_PAYLOAD_BYTE);
     DECODED_BYTES_MAX.min(DECODED_BYTES_BASE.saturating_add(allowance))

@@ -1,16 +1,17 @@
-//! A record's payload, which follows the schema id, as JSON text and back.
+//! Converts a record's payload (the bytes after the schema id) to JSON text and back.
 
 use crate::json::Json;
 use crate::{Invalid, Parsed, Schema};
 
 impl Schema {
-    /// The payload as JSON on one line, with exact values and the fields in the schema's order.
-    /// A Protobuf payload begins with its message indexes.
+    /// Decodes the payload to one line of JSON, with exact values and the fields in the schema's order. A Protobuf
+    /// payload begins with its message indexes.
     pub fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
         Ok(self.decode_with_loss(payload)?.0)
     }
 
-    /// Also says what the JSON lacks: a Protobuf field with an unknown number, or a repeated key.
+    /// Like `decode`, but also describes data that the JSON omits: a Protobuf field with an unknown number, or a
+    /// repeated key.
     pub fn decode_with_loss(&self, payload: &[u8]) -> Result<(String, Option<String>), Invalid> {
         match &self.0 {
             Parsed::Avro(schema) => Ok((schema.decode(payload)?, None)),
@@ -28,7 +29,7 @@ impl Schema {
         }
     }
 
-    /// Fails if [`Schema::validate`] would refuse valid payloads because of the schema alone.
+    /// Fails if the schema has a feature that would make [`Schema::validate`] reject valid payloads.
     pub fn check_validation(&self) -> Result<(), Invalid> {
         match &self.0 {
             Parsed::Avro(_) => Ok(()),
@@ -37,7 +38,8 @@ impl Schema {
         }
     }
 
-    /// Builds what validation needs, and returns the memory of the parts that do not grow with the text.
+    /// Builds the validator, and returns the bytes of memory that it uses beyond what is proportional to the schema's
+    /// text.
     pub fn compile(&self) -> usize {
         match &self.0 {
             Parsed::Avro(_) | Parsed::Protobuf(_) => 0,

@@ -32,14 +32,14 @@ use crate::json::Json;
 use crate::{ColumnType, Import, Incompatibility, Invalid};
 
 pub(crate) struct Parsed {
-    /// Linked, with names and order as they were written.
+    /// The linked file, with names and order as they were written.
     file: File,
     /// The references by name, linked and resolved.
     imports: Vec<(String, File)>,
     canonical: String,
-    /// Custom options are lost when a descriptor is read.
+    /// Whether the schema was given as a descriptor. Reading a descriptor loses the custom options.
     is_from_descriptor: bool,
-    /// Built for the first record: most schemas are parsed only to be registered or compared.
+    /// Built when the first record arrives, because most schemas are parsed only to be registered or compared.
     layout: OnceLock<Result<Layout, Invalid>>,
 }
 
@@ -110,8 +110,8 @@ impl Parsed {
         Some(encode::encode(&self.file, &self.imports))
     }
 
-    /// Ignores what differs between a file and the descriptor that `protoc` makes of it, unless a message
-    /// has another index there: records name their message by that.
+    /// Ignores the differences between a file and the descriptor that `protoc` compiles from it. A different message
+    /// index is not ignored, because records identify their message by its index.
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         let custom = if self.is_from_descriptor || other.is_from_descriptor {
             CustomOptions::Ignore
@@ -122,7 +122,7 @@ impl Parsed {
         essence(self) == essence(other) && self.essence_of_imports() == other.essence_of_imports()
     }
 
-    /// The entries of maps stay messages here, so equal files have equal indexes.
+    /// Map entries remain messages in this comparison, so equal files have equal message indexes.
     pub(crate) fn is_rewritten_as(&self, stored: &Self) -> bool {
         let kept = normalize::option_names(stored.file.clone());
         let bare = |of: &Self| {
@@ -152,16 +152,17 @@ impl Parsed {
         if findings.is_empty() {
             return Ok(findings);
         }
-        // Both readings describe the same encoding, so the schemas are compatible if either says so.
+        // Compare again with unmarked entry messages read as maps. Both interpretations have the same wire encoding, so
+        // the schemas are compatible if either comparison passes.
         let as_maps = compare(Entries::Unmarked)?;
         Ok(std::cmp::min_by_key(findings, as_maps, Vec::len))
     }
 
-    /// The file whose messages the records are. A file without messages stands for its public import, as in
-    /// Confluent's serializers.
+    /// Returns the file that declares the records' messages. As in Confluent's serializers, a file without messages is
+    /// replaced by its public import.
     fn record_file(&self) -> &File {
         let mut file = &self.file;
-        // References can form a cycle.
+        // The loop is bounded, because references can form a cycle.
         for _ in 0..self.imports.len() {
             let mut public = file
                 .imports
@@ -195,7 +196,8 @@ impl Parsed {
         file
     }
 
-    /// Serializers differ in whether they register built-in files as references.
+    /// The comparable form of the references. Built-in files are left out, because only some serializers register them
+    /// as references.
     fn essence_of_imports(&self) -> std::collections::BTreeSet<String> {
         let imports = self.imports.iter();
         imports

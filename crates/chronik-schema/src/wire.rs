@@ -1,4 +1,4 @@
-//! Where a serializer puts the schema's id: in a header, or else before the payload.
+//! The framing of a schema id in a record: a serializer puts the id in a header, or else before the payload.
 
 use crate::Invalid;
 
@@ -31,8 +31,8 @@ impl<'a> Framed<'a> {
         Ok(Self { id, indexes, data })
     }
 
-    /// As [`Self::split`] for data that may have no schema: `None` if it has no id, and an error for a header
-    /// without one.
+    /// Like [`Self::split`], for data that may have no schema. Returns `None` if the data has no id, and an error if
+    /// the header is present but holds no valid id.
     pub fn detect(header: Option<&'a [u8]>, data: &'a [u8]) -> Option<Result<Self, String>> {
         if header.is_some() {
             let framed = Self::split(header, data);
@@ -42,11 +42,11 @@ impl<'a> Framed<'a> {
         }
         data.first().filter(|magic| **magic <= 1)?;
         let framed = Self::split(None, data).ok()?;
-        // Every small 64-bit integer begins like the id 0, which registries do not give out.
+        // Every small 64-bit integer starts with the same bytes as schema id 0, which registries never assign.
         (!matches!(framed.id, SchemaId::Id(..=0))).then_some(Ok(framed))
     }
 
-    /// The argument for [`crate::Schema::decode`].
+    /// Returns the payload in the form that [`crate::Schema::decode`] expects.
     pub fn payload(&self) -> std::borrow::Cow<'a, [u8]> {
         match self.indexes {
             [] => self.data.into(),
@@ -55,12 +55,13 @@ impl<'a> Framed<'a> {
     }
 }
 
-/// A key with the length of a 64-bit integer or a UUID can begin like a schema id by chance.
+/// Whether a key might have no schema. A key with the length of a 64-bit integer or a UUID can begin like a schema id
+/// by chance.
 pub fn may_be_plain_key(header: Option<&[u8]>, key: &[u8]) -> bool {
     header.is_none() && matches!(key.len(), 8 | 16)
 }
 
-/// A key or value as a serializer writes it by default.
+/// Prefixes a payload with the magic byte and the schema id, as a serializer does by default.
 pub fn frame(id: i32, payload: &[u8]) -> Vec<u8> {
     [&[0][..], &id.to_be_bytes(), payload].concat()
 }
@@ -83,7 +84,7 @@ fn read_id(bytes: &[u8]) -> Result<(SchemaId, &[u8]), Invalid> {
     id.ok_or_else(|| Invalid::new("it is too short to have a schema id"))
 }
 
-/// The number, or the GUID as the REST API spells it.
+/// Prints the numeric id, or the GUID in the format of the REST API.
 impl std::fmt::Display for SchemaId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

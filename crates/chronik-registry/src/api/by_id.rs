@@ -1,5 +1,6 @@
-//! `GET /schemas/ids/...` and `GET /schemas/guids/...`. A schema that the client may read in no subject is
-//! forbidden. A soft-deleted schema is found, because records that name it can still exist.
+//! `GET /schemas/ids/...` and `GET /schemas/guids/...`. A request is forbidden unless the client may read at least one
+//! subject that has the schema. Soft-deleted schemas are still returned, because records that use their id can still
+//! exist.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +58,8 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// The parameter `subject` selects the context, and the subject that is preferred within it.
+    /// Finds a version with this id. The query parameter `subject` selects the context, and the preferred subject
+    /// within it.
     fn find_id(&self, id: i32) -> Result<&'a Version, Error> {
         let hint = self.qualify(self.query.get("subject").unwrap_or_default());
         let hint = self.resolve(hint)?;
@@ -96,7 +98,8 @@ impl<'a> Call<'a> {
     }
 }
 
-/// The error for an id without a readable version. It does not name the subject of a `hidden` one.
+/// The error for an id without a readable version. `hidden` is a version that the client may not read, and the error
+/// does not reveal its subject.
 fn missing(id: impl std::fmt::Display, hidden: Option<&Version>) -> Error {
     match hidden {
         None => Code::SchemaNotFound.with(format!("Schema {id} not found")),

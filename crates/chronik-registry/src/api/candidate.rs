@@ -1,4 +1,4 @@
-//! A schema in a request body: parsed, in canonical or normalized form, and with what it inherits.
+//! The schema of a request body: parsed, in canonical or normalized form, and with its inherited metadata and rules.
 
 use chronik_schema::Schema;
 use serde::Deserialize;
@@ -50,7 +50,8 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// Takes metadata and rules from `latest` unless the request has them, and applies the configuration's.
+    /// Inherits metadata and rules from `latest` unless the request has its own, and merges in the defaults and
+    /// overrides of the configuration.
     pub(super) fn inherit(&mut self, latest: Option<&Version>, config: &Config) {
         let content = &mut self.content;
         let own = content.metadata.take();
@@ -70,7 +71,7 @@ impl Candidate {
         content.drop_empty_rules();
     }
 
-    /// Applies the rules that schemas of old registries often break, and that bind only new versions.
+    /// Applies the rules that hold only for new versions, because schemas in old registries often break them.
     pub(super) fn check_new(&self, config: &Config) -> Result<(), Error> {
         if config.flag("validateNewSchemas") != Some(false) {
             self.schema.check_new()?;
@@ -119,7 +120,7 @@ impl Call<'_> {
         self.canonicalize(subject, content)
     }
 
-    /// Parses the text, and replaces it with the one that is stored.
+    /// Parses the schema, and replaces its text with the canonical or normalized text that is stored.
     pub(super) fn canonicalize(
         &self,
         subject: &Subject,

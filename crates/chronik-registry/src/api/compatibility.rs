@@ -12,7 +12,7 @@ use crate::settings::{Config, Level};
 use crate::state::{Filter, Version};
 use crate::subject::Subject;
 
-/// The versions that a transitive level compares in one request.
+/// The maximum number of versions that a transitive level compares in one request.
 const COMPARED_VERSIONS_MAX: usize = 10_000;
 
 const MESSAGES_MAX: usize = 100;
@@ -52,7 +52,8 @@ impl Call<'_> {
         Ok(Outcome::json(&response))
     }
 
-    /// What the candidate breaks in the newest version that it conflicts with. `earlier` is newest first.
+    /// Returns the incompatibilities with the newest version that the candidate conflicts with. `earlier` must be
+    /// ordered newest first.
     pub(super) fn incompatibilities<'v>(
         &self,
         subject: &Subject,
@@ -138,7 +139,8 @@ impl Call<'_> {
     }
 }
 
-/// A finding speaks of a reader and a writer, and the person who must fix it of the new and the old schema.
+/// Replaces "the reader" and "the writer" in a finding with the given names, because users think in terms of the new
+/// and the old schema.
 fn name_roles(mut cause: Incompatibility, reader: &str, writer: &str) -> Incompatibility {
     for (role, name) in [("the reader", reader), ("the writer", writer)] {
         let message = cause.message.replace(&format!("{role}'s schema"), name);

@@ -11,7 +11,7 @@ use crate::record::{Key, Record};
 use crate::settings::{Config, LEVEL_FIELD, Level};
 use crate::subject::Subject;
 
-/// The name of the level in an update and its response.
+/// The field name of the compatibility level in an update request and its response.
 const UPDATE_LEVEL_FIELD: &str = "compatibility";
 
 /// The fields that the API shows and changes. Other stored fields are kept.
@@ -95,7 +95,8 @@ impl Call<'_> {
         Ok(Outcome::json(&previous).after(records))
     }
 
-    /// The scope's own fields with the level that applies. The top level always has a configuration.
+    /// Returns the scope's own fields together with its effective compatibility level. The top level always has a
+    /// configuration.
     fn own_config_with_level(&self, scope: &Subject) -> Option<Map<String, Value>> {
         let own = self.state.own_config(scope).map(shown);
         let mut fields = own.or_else(|| scope.is_top_level().then(Map::new))?;
@@ -110,7 +111,7 @@ fn shown(config: &Config) -> Map<String, Value> {
     FIELDS.iter().filter_map(field).collect()
 }
 
-/// The value as it is stored.
+/// Validates the value of a field, and returns it in the form in which it is stored.
 fn validate(name: &str, kind: Kind, value: Value) -> Result<Value, Error> {
     let wrong =
         |expected: &str| Code::BadRequest.with(format!("The field {name} must be {expected}."));

@@ -1,5 +1,5 @@
-//! Deletes versions, subjects and contexts. A soft delete hides a version and keeps it readable by id. A
-//! permanent delete removes it, and needs a soft delete first. A subject's settings go with its last version.
+//! Deletes versions, subjects and contexts. A soft delete hides a version and keeps it readable by id. A permanent
+//! delete removes it, and needs a soft delete first. A subject's settings are removed together with its last version.
 
 use super::versions::version_not_found;
 use super::{Call, Outcome};
@@ -101,7 +101,8 @@ impl Call<'_> {
         })
     }
 
-    /// A soft-deleted referrer stays readable by id, so it prevents a permanent delete.
+    /// Fails if another version refers to `target`. A soft-deleted referrer stays readable by id, so it still prevents
+    /// a permanent delete.
     fn require_unreferenced<'v>(
         &self,
         target: &Version,

@@ -10,7 +10,7 @@ use crate::error::{Code, Error};
 use crate::state::Version;
 use crate::subject::{DEFAULT_CONTEXT, Subject, WILDCARD};
 
-/// A longer list is refused. A list that was cut short would look complete.
+/// The maximum size of a list response. A longer list is rejected, because a truncated list would look complete.
 const LIST_BYTES_MAX: usize = 32 << 20;
 
 impl<'a> Call<'a> {
@@ -91,7 +91,7 @@ impl<'a> Call<'a> {
         Ok(Outcome::bytes(body))
     }
 
-    /// What `subjectPrefix` selects.
+    /// Returns the contexts and the name prefix that the parameter `subjectPrefix` selects.
     fn selection(&self, default: &str) -> Selection {
         let text = self.query.get("subjectPrefix").unwrap_or(default);
         match text.strip_prefix(WILDCARD) {
@@ -109,7 +109,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// The readable subjects of a selection, with soft-deleted ones.
+    /// The readable subjects of a selection, including soft-deleted subjects.
     fn selected_subjects(&self, selection: Selection) -> impl Iterator<Item = &'a Subject> {
         let Selection { contexts, prefix } = selection;
         let contexts = contexts.into_iter();
@@ -121,7 +121,7 @@ impl<'a> Call<'a> {
             .filter(|subject| self.may_read(subject))
     }
 
-    /// With `aliases=true`, the selected aliases by their targets.
+    /// With `aliases=true`, returns the selected aliases, grouped by their target subject.
     fn selected_aliases(&self, selection: &Selection) -> BTreeMap<Subject, Vec<String>> {
         let mut selected: BTreeMap<_, Vec<_>> = BTreeMap::new();
         if !self.query.flag("aliases") {

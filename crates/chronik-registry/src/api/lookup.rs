@@ -11,7 +11,7 @@ use crate::parser::Parser;
 use crate::state::{Filter, Version};
 use crate::subject::Subject;
 
-/// How many of the newest versions are compared with a schema whose content the index does not have.
+/// If the content index has no exact match, the schema is compared with at most this many of the newest versions.
 const COMPARED_VERSIONS_MAX: usize = 100;
 
 impl<'a> Call<'a> {
@@ -24,7 +24,7 @@ impl<'a> Call<'a> {
             if scope != *subject && !self.state.has_subject(&scope, filter) {
                 continue;
             }
-            // References resolve in each context differently.
+            // The schema is parsed again for each context, because its references resolve differently there.
             match self.candidate(&scope, &body, Filter::All) {
                 Ok(mut candidate) => {
                     candidate.content.drop_empty_rules();
@@ -42,7 +42,7 @@ impl<'a> Call<'a> {
         Err(failure.unwrap_or_else(|| self.not_found(subject, filter, Error::schema_not_found())))
     }
 
-    /// The newest version with the candidate's content, or else with its meaning.
+    /// Returns the newest version with exactly the candidate's content, or else the newest with an equivalent schema.
     pub(super) fn find(
         &self,
         subject: &Subject,
@@ -57,7 +57,7 @@ impl<'a> Call<'a> {
             .filter(|version| filter.admits(version) && accepts(version))
             .max_by_key(|version| (!version.is_deleted, version.key.version));
         exact.or_else(|| {
-            // Comparisons have a budget of their own, so that they leave enough for the request.
+            // The comparisons get their own parsing budget, so that they cannot use up the budget of the request.
             let parser = Parser::new(state);
             let shape = Shape::of(&candidate.schema);
             let newest = state
@@ -83,11 +83,12 @@ impl<'a> Call<'a> {
 
 enum Match {
     Equivalent,
-    /// The version comes from another registry, which may have stored the schema in this form.
+    /// The version comes from another registry, and matches the form in which that registry may have stored the schema.
     Rewritten,
 }
 
-/// Parses a version that differs in its shape only once, however many requests compare with it.
+/// Compares a candidate with a stored version. The version's `Fingerprint` is cached, so a version with a different
+/// fingerprint is parsed only once across all requests.
 fn compare(
     parser: &Parser<'_>,
     wanted: &Candidate,
@@ -104,7 +105,7 @@ fn compare(
     let stored = parser.parse_stored(version).ok()?;
     version.shape.get_or_init(|| Shape::of(&stored));
     let is_equivalent = match wanted.content.schema_type == JSON {
-        // The order of its keys is part of a JSON Schema's identity.
+        // The order of keys is part of a JSON Schema's identity.
         true => has_same_references && stored.canonical() == wanted.content.text,
         false => wanted.schema.is_equivalent(&stored),
     };
@@ -120,15 +121,16 @@ fn is_foreign(version: &Version) -> bool {
     version.timestamp_ms.is_none()
 }
 
-/// Normalization sorts the references, which another registry may not have done.
+/// The order is ignored for a version from another registry, because normalization sorts the references and that
+/// registry may not have done so.
 fn has_same_references(wanted: &Content, version: &Version) -> bool {
     let [wanted, stored] = [wanted, &version.content].map(|content| &content.references);
     wanted == stored
         || (is_foreign(version) && BTreeSet::from_iter(wanted) == BTreeSet::from_iter(stored))
 }
 
-/// A client that knows a schema only as generated code sends it with the referenced types inline, and
-/// without the version property.
+/// Compares everything except the schema text. The request may lack references and the version property, because a
+/// client that has the schema only as generated code sends the referenced types inline and omits that property.
 fn may_be_equivalent(wanted: &Content, version: &Version) -> bool {
     let stored = &*version.content;
     let metadata = |content: &Content| -> Metadata {

@@ -53,7 +53,7 @@ impl Call<'_> {
         Ok(respond(mode).after(records))
     }
 
-    /// With `recursive`, the subjects of a context lose their modes too.
+    /// With `recursive`, the modes of the context's subjects are deleted too.
     pub(super) fn delete_mode(&self, scope: &Subject) -> Result<Outcome, Error> {
         let state = self.state;
         let is_recursive = self.query.flag("recursive");
@@ -69,8 +69,9 @@ impl Call<'_> {
         Ok(respond(previous).after(records))
     }
 
-    /// Removes the scope's soft-deleted versions, whose ids and numbers the import may need. Tombstones do
-    /// that for good, whereas the effect of a CLEAR_SUBJECT record depends on what compaction has removed.
+    /// Removes the scope's soft-deleted versions, because the import may need their ids and version numbers. It writes
+    /// tombstones, which are permanent, whereas the effect of a CLEAR_SUBJECT record depends on what compaction has
+    /// removed.
     fn clear_for_import(&self, scope: &Subject) -> Result<Vec<Record>, Error> {
         let state = self.state;
         if state

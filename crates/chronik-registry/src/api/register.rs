@@ -1,7 +1,7 @@
 //! Registers a schema: `POST /subjects/SUBJECT/versions`.
 //!
-//! Equal content has one id in a context. New content gets the id after the highest that the context ever
-//! had. Only IMPORT mode takes an id from the request, and never one that other content holds.
+//! Equal content has the same id within a context. New content gets the highest id that the context ever had, plus one.
+//! Only IMPORT mode takes an id from the request, and never an id that belongs to other content.
 
 use super::candidate::{Candidate, SchemaBody};
 use super::{Call, Outcome};
@@ -13,7 +13,7 @@ use crate::settings::{Config, Mode};
 use crate::state::{Filter, Version};
 use crate::subject::{GLOBAL_CONTEXT, Subject, VersionKey};
 
-/// The findings in the message of a refusal, which ends up in a producer's log.
+/// The maximum number of findings in an incompatibility error, which ends up in a producer's log.
 const QUOTED_MESSAGES_MAX: usize = 20;
 
 impl Call<'_> {
@@ -48,7 +48,8 @@ impl Call<'_> {
             candidate.content.drop_empty_rules();
         }
 
-        // A producer whose schema is registered keeps working in every mode.
+        // Check for an existing version before the mode is enforced, so that a producer whose schema is already
+        // registered works in every mode.
         let config = self.state.config(subject);
         let is_complete = is_import || (has_schema && !config.amends_schemas());
         if is_complete && let Some(version) = self.registered(subject, &candidate, &body) {
@@ -60,7 +61,7 @@ impl Call<'_> {
         }
     }
 
-    /// The version that satisfies the request already.
+    /// Returns the existing version that already satisfies the request.
     fn registered(
         &self,
         subject: &Subject,
@@ -214,7 +215,8 @@ impl Call<'_> {
             records.push(Record::context(&subject.context));
         }
         records.extend(state.write_version(&version));
-        // The new version takes the place of soft-deleted ones with its id, unless a schema refers to them.
+        // The new version replaces the subject's soft-deleted versions with the same id, unless a schema refers to
+        // them.
         let replaced = state
             .with_id(version.id, subject.clone())
             .take_while(|old| old.key < version.key)

@@ -75,7 +75,8 @@ impl Call<'_> {
         self.register(subject, body)
     }
 
-    /// Takes over the tags of the latest version if the body says so, then adds and removes the body's.
+    /// Copies the tags of the latest version if `propagateSchemaTags` is set, then adds and removes the tags that the
+    /// body lists.
     pub(super) fn apply_tags(
         &self,
         subject: &Subject,
@@ -120,7 +121,7 @@ impl Call<'_> {
         self.canonicalize(subject, candidate.content)
     }
 
-    /// The entities with a tag that the parameters `findTags` name; `*` is any.
+    /// Returns the entities that have one of the tags in the `findTags` parameters. `*` matches any tag.
     pub(super) fn found_tags(&self, version: &Version) -> Result<Option<Vec<Tagged>>, Error> {
         let wanted: BTreeSet<_> = self.query.all("findTags").collect();
         if wanted.is_empty() {
@@ -135,7 +136,7 @@ impl Call<'_> {
     }
 }
 
-/// The entity as the schema spells it.
+/// Returns the entity with its path as the schema spells it, or an error if the schema has no such entity.
 fn declared(own: &Tags, entity: &Entity) -> Result<Entity, Error> {
     let path = entity.path.trim_start_matches('.').to_owned();
     let entity = Entity { path, ..*entity };

@@ -30,7 +30,7 @@ impl<'a> Call<'a> {
         selector: Selector,
     ) -> Result<Outcome, Error> {
         let version = self.select_in_any_context(subject, selector, self.query.filter())?;
-        // A node sends this before it turns on the validation of payloads.
+        // A node sends this parameter before it enables payload validation.
         if self.query.flag("checkPayloadValidation") {
             self.parser.parse_stored(version)?.check_validation()?;
         }
@@ -85,7 +85,7 @@ impl<'a> Call<'a> {
         version.filter(|version| filter.admits(version))
     }
 
-    /// The error for something that is missing from a subject, which can be missing itself.
+    /// Returns the error `within` if the subject exists, and "subject not found" otherwise.
     pub(super) fn not_found(&self, subject: &Subject, filter: Filter, within: Error) -> Error {
         match self.state.has_subject(subject, filter) {
             true => within,

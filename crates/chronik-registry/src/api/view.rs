@@ -72,7 +72,7 @@ impl Call<'_> {
         })
     }
 
-    /// The schema alone, not as a JSON string.
+    /// Responds with the schema text itself, not wrapped in a JSON string.
     pub(super) fn bare_text(&self, version: &Version) -> Result<Outcome, Error> {
         Ok(Outcome::bytes(
             self.text(version)?.into_owned().into_bytes(),

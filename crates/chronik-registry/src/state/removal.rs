@@ -1,7 +1,9 @@
-//! Builds the records that remove something, so that compaction neither brings it back nor forgets an id.
+//! Builds the records for deletions, in such a way that compaction neither restores deleted data nor loses track of a
+//! used id.
 //!
 //! - A context's highest id is recorded before any of its versions is removed or replaced.
-//! - A version that lost its id to another gets a tombstone before the winner's record moves or goes.
+//! - If two versions had the same id, the dropped one gets a tombstone before the record of the kept one is rewritten
+//!   or removed.
 //! - Every spelling of a key gets a tombstone.
 
 use std::sync::Arc;
@@ -10,18 +12,20 @@ use super::{Filter, State, Version};
 use crate::record::{Key, Record};
 use crate::subject::{DEFAULT_CONTEXT, Subject, VersionKey};
 
-/// With a topic id, it stands in place of the context in the record that counts skipped ids. No context has a colon.
+/// The record that counts skipped ids has this prefix and a topic id in place of a context name. It cannot clash with a
+/// context, because context names have no colon.
 pub(super) const LOSSES_PREFIX: &str = ":lost:";
-/// More than a registry has given out, also if an import or a restore has skipped some.
+/// The number of ids to skip per loss of records. It exceeds the highest id that a registry has assigned, even if an
+/// import or a restore has skipped some.
 const IDS_PER_LOSS: i32 = 1_000_000;
 const VERSIONS_PER_LOSS: i32 = 1_000;
 
 impl State {
-    /// The records that a leader commits, in this order, after it has loaded the topic and before any other
-    /// write. They keep compaction from changing the ids that another registry left.
+    /// Returns the records that a leader commits, in this order, after it has loaded the topic and before any other
+    /// write. They keep compaction from changing the ids that another registry assigned.
     ///
-    /// They also move the next id of every context ahead by `count`. After a restore from a backup, that
-    /// keeps the ids that were assigned since the backup from being assigned again.
+    /// These records also advance the next id of every context by `count`. After a restore from a backup, this prevents
+    /// reuse of the ids that were assigned since the backup.
     pub fn skip_ids(&self, count: i32) -> Vec<Record> {
         let default: Arc<str> = DEFAULT_CONTEXT.into();
         let named = self.used_contexts().filter(|context| **context != default);
@@ -34,8 +38,9 @@ impl State {
             .collect()
     }
 
-    /// The highest version number that a subject may have had, or 0. References and clients pin versions, so one that was
-    /// last changed before a loss skips those that may be lost. Other subjects keep counting from 1.
+    /// The highest version number that a subject may have had, or 0. References and clients pin version numbers, so a
+    /// subject that was last changed before a loss of records skips the numbers that may have been lost. Other subjects
+    /// keep counting from 1.
     pub(crate) fn last_used_version(&self, subject: &Subject) -> i32 {
         let last = self.versions(subject, Filter::All).next_back();
         let number = last.map_or(0, |last| last.key.version.max(0));
@@ -55,8 +60,9 @@ impl State {
         self.skipped.values().copied().fold(0, i32::saturating_add)
     }
 
-    /// The records that move the next id of every context past those that the topic may have lost, unless the log has them
-    /// for so many losses. If an earlier such record is lost too, its ids are skipped again.
+    /// Returns the records that advance the next id of every context past the ids that the topic may have lost. Returns
+    /// no records if the log already accounts for this number of losses. If an earlier skip record was lost too, its
+    /// ids are skipped again.
     pub fn skip_lost_ids(&self, topic_id: &str, losses: u32) -> Vec<Record> {
         let name: Arc<str> = format!("{LOSSES_PREFIX}{topic_id}").into();
         let wanted = i32::try_from(losses)
@@ -71,21 +77,22 @@ impl State {
         records
     }
 
-    /// Writes a version, which may replace the record of one with the same id.
+    /// Returns the records that write a version. They may replace the record of a version with the same id.
     pub(crate) fn write_version(&self, version: &Version) -> Vec<Record> {
         let duplicates = self.duplicates_of(&version.key);
         let tombstones = duplicates.flat_map(|key| self.tombstones(&Key::Schema(key.clone())));
         tombstones.chain([Record::schema(version)]).collect()
     }
 
-    /// The record that keeps the context's highest id plus `skipped`, unless the log has it.
+    /// Returns the record that stores the context's highest id plus `skipped`, or `None` if the log already has that
+    /// value.
     pub(crate) fn record_max_id(&self, context: &Arc<str>, skipped: i32) -> Option<Record> {
         let ids = self.ids.get(context).copied().unwrap_or_default();
         let max_id = ids.max.saturating_add(skipped);
         (max_id > ids.recorded).then(|| Record::max_id(context, max_id))
     }
 
-    /// Removes versions, all of one context, permanently.
+    /// Returns the records that permanently remove versions. All versions must be in the same context.
     pub(crate) fn remove_versions<'a>(
         &self,
         keys: impl IntoIterator<Item = &'a VersionKey>,
@@ -115,10 +122,10 @@ impl State {
         keys.filter(|key| self.dropped.contains(*key))
     }
 
-    /// Soft-deletes all versions of the subject, of which `last` is the highest.
+    /// Returns the records that soft-delete all versions of a subject. `last` is its highest version.
     pub(crate) fn soft_delete_subject(&self, last: &VersionKey) -> Vec<Record> {
-        // Compaction removes the subject's previous DELETE_SUBJECT record, and without that record a
-        // CLEAR_SUBJECT record no longer drops the versions that it dropped before.
+        // The dropped versions need tombstones first. Compaction will remove the subject's previous DELETE_SUBJECT
+        // record, and without it a CLEAR_SUBJECT record would no longer drop them on replay.
         let subject = &last.subject;
         let dropped = self
             .dropped

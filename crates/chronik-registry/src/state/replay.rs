@@ -11,10 +11,10 @@ use crate::record::{self, Change, Key};
 use crate::settings::Config;
 use crate::subject::{Subject, VersionKey};
 
-/// What an entry costs in the maps, without its texts.
+/// The estimated memory of one entry in the maps, excluding its strings.
 const ENTRY_BYTES: usize = 832;
 
-/// With more unreadable keys than this, the topic is not a registry's.
+/// The maximum number of unreadable keys that are tracked. A topic with more cannot belong to a schema registry.
 const UNREADABLE_KEYS_MAX: usize = 1000;
 
 impl State {
@@ -55,7 +55,7 @@ impl State {
             .get_or_insert_with(|| describe_loss(offset, reason).into());
     }
 
-    /// Panics unless the indexes and the counts are those that the versions and settings give. It reads all of them.
+    /// Panics unless the indexes and counters match the stored versions and settings. It reads the whole state.
     pub fn check_invariants(&self) {
         let (mut by_id, mut by_guid, mut referrers) = (OrdSet::new(), OrdSet::new(), OrdSet::new());
         let mut bytes = ENTRY_BYTES * self.subjects.len();
@@ -107,7 +107,8 @@ impl State {
         }
     }
 
-    /// Karapace forgets a subject's settings with its last version, and writes no record for that.
+    /// Karapace drops a subject's settings when its last version is deleted, without writing a record for that. Replay
+    /// does the same.
     fn drop_settings_with_last_version(&mut self, key: &VersionKey) {
         let subject = &key.subject;
         let versions = self.versions(subject, Filter::All).take(2);
@@ -177,7 +178,7 @@ impl State {
         }
     }
 
-    /// Returns whether the id is above all earlier ones.
+    /// Raises the context's highest id to `id`, and returns whether `id` is above all earlier ids.
     fn raise_max_id(&mut self, context: &Arc<str>, id: i32) -> bool {
         let ids = self.ids.entry(context.clone()).or_default();
         let is_new = id > ids.max;
@@ -196,7 +197,7 @@ impl State {
         self.dropped.remove(&key);
         self.unstable.remove(&key);
 
-        // Two leaders of another registry can have assigned one id twice. The first schema keeps it.
+        // Two leaders of another registry may have assigned the same id twice. The first schema keeps the id.
         if !self.raise_max_id(&key.subject.context, version.id) {
             let holder = self.with_id(version.id, key.subject.whole_context()).next();
             match holder.map(|holder| holder.content.clone()) {
@@ -279,7 +280,8 @@ impl State {
     }
 }
 
-/// A registry that stores texts as they arrive can hold one id in several layouts.
+/// Compares two schema texts, ignoring formatting. A registry that stores texts as they arrive can have the same id
+/// with differently formatted texts.
 fn is_same_text(one: &str, other: &str) -> bool {
     let json = |text| serde_json::from_str::<Value>(text).ok();
     match (json(one), json(other)) {

@@ -1,4 +1,4 @@
-//! The rights that requests need, and what a client without them can see.
+//! Tests of the permissions that requests need, and of what a client without them can see.
 
 use chronik_registry::{Operation, Right, access};
 use serde_json::{Value, json};

@@ -6,7 +6,8 @@ use super::model::Temporal;
 
 const DAY_SECONDS: i64 = 86_400;
 
-/// Fails outside a day, and outside the years 0 to 9999.
+/// Formats `value` in ISO 8601. Returns `None` for a time that is outside one day, or a date outside the years 0 to
+/// 9999.
 pub(super) fn format(temporal: Temporal, value: i64) -> Option<String> {
     let (digits, zone) = match temporal {
         Temporal::Date => return Some(at(value.checked_mul(DAY_SECONDS)?)?.date().to_string()),
@@ -30,7 +31,8 @@ fn at(seconds: i64) -> Option<NaiveDateTime> {
     (0..=9999).contains(&moment.year()).then_some(moment)
 }
 
-/// Fails on a leap second, and on a fraction that the type would round.
+/// Parses ISO 8601 text. Returns `None` for a leap second, or for a fraction of a second that the type would have to
+/// round.
 pub(super) fn parse(temporal: Temporal, text: &str) -> Option<i64> {
     let since_epoch = |moment: NaiveDateTime| (moment.and_utc().timestamp(), moment.nanosecond());
     let (digits, (seconds, nanos)) = match temporal {
@@ -59,7 +61,7 @@ pub(super) fn parse(temporal: Temporal, text: &str) -> Option<i64> {
     value.try_into().ok()
 }
 
-/// What [`parse`] takes, for an error message.
+/// Describes the values that [`parse`] accepts, for an error message.
 pub(super) fn describe(temporal: Temporal) -> String {
     let (name, example, digits) = match temporal {
         Temporal::Date => return "a date such as \"2024-05-17\", or a count of days".to_owned(),
@@ -112,7 +114,7 @@ pub(super) fn parse_duration(text: &str) -> Option<Vec<u8>> {
     date.is_empty().then_some(bytes)
 }
 
-/// Removes a count and its unit from the front. It is 0 if the unit does not occur.
+/// Removes a count and its unit from the front of `text` and returns the count, or 0 if the unit does not occur.
 fn take(text: &mut &str, unit: char) -> Option<u64> {
     let Some((count, rest)) = text.split_once(unit) else {
         return Some(0);

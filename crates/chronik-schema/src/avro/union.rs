@@ -1,7 +1,7 @@
-//! Which branch of a union a JSON value selects. Encoding follows this choice, and decoding wraps a
-//! value as `{"branch": value}` where the choice would be another branch.
+//! Decides which branch of a union a JSON value selects. The encoder writes that branch. The decoder wraps a value as
+//! `{"branch": value}` if the bare value would select a different branch.
 //!
-//! Only the top of a value counts, so that nested unions cost no more than their size.
+//! Only the top level of a value is examined, so that the cost of nested unions is bounded by their size.
 
 use indexmap::IndexSet;
 
@@ -11,7 +11,7 @@ use super::scalar::{self, Fit};
 use crate::Budget;
 use crate::json::Json;
 
-/// The top of a JSON value.
+/// The top level of a JSON value, without the values nested in it.
 pub(super) enum Shape<'a> {
     Scalar(&'a Json),
     Array,
@@ -27,7 +27,7 @@ impl<'a> Shape<'a> {
         }
     }
 
-    /// The steps of comparing it with one branch.
+    /// The number of budget steps that comparing this shape with one branch costs.
     fn steps(&self) -> usize {
         match self {
             Self::Scalar(Json::String(text) | Json::Number(text)) => 1 + text.len() / 16,
@@ -37,7 +37,7 @@ impl<'a> Shape<'a> {
     }
 }
 
-/// The position of a branch.
+/// The index of the selected union branch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Choice {
     Bare(usize),
@@ -45,7 +45,8 @@ pub(super) enum Choice {
     Wrapped(usize),
 }
 
-/// A wrapped value comes first, then the first exact fit, then the first loose one.
+/// Selects a branch. A wrapped value has priority, then the first branch that fits exactly, then the first that fits
+/// loosely.
 pub(super) fn choose(
     types: &Types,
     branches: &[Id],
@@ -89,7 +90,7 @@ pub(super) fn choose(
     Ok(loose.map(Choice::Bare))
 }
 
-/// The fit is loose if defaults complete the record.
+/// Checks how well an object's keys fit a record. The fit is loose if some fields are missing but have defaults.
 fn record_fit(
     record: &Record,
     keys: &IndexSet<&str>,
@@ -107,7 +108,7 @@ fn record_fit(
     Ok(is_complete.then_some(Fit::Loose))
 }
 
-/// The other branch of a union of null and one type.
+/// Returns the index of the non-null branch if the union consists of null and one other type.
 fn optional_branch(types: &Types, branches: &[Id]) -> Option<usize> {
     let is_null = |id: &Id| matches!(types[*id].kind, Kind::Null);
     match branches {
@@ -117,7 +118,7 @@ fn optional_branch(types: &Types, branches: &[Id]) -> Option<usize> {
     }
 }
 
-/// Whether every value of the branch selects it without being wrapped.
+/// Whether every value of `branch` selects that branch without being wrapped.
 pub(super) fn is_always_bare(types: &Types, branches: &[Id], branch: Id) -> bool {
     let is_optional = optional_branch(types, branches).is_some();
     match &types[branch].kind {
@@ -136,7 +137,7 @@ pub(super) fn spend(budget: &mut Budget, steps: usize) -> Result<(), Fault> {
     budget.spend_many(steps).map_err(too_costly)
 }
 
-/// The branches, for an error message.
+/// Lists the names of the branches, for an error message.
 pub(super) fn describe(types: &Types, branches: &[Id]) -> String {
     list(branches.iter().map(|id| types[*id].full_name()))
 }
@@ -148,7 +149,7 @@ pub(super) fn describe_type(types: &Types, id: Id) -> String {
     }
 }
 
-/// The first of some names, in brackets.
+/// Lists the first few names in brackets.
 pub(super) fn list<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
     const SHOWN_MAX: usize = 12;
     let rest = if names.len() > SHOWN_MAX { ", ..." } else { "" };

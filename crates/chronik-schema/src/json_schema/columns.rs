@@ -11,7 +11,7 @@ pub(super) fn column_type(graph: &Graph, id: Id, walk: &mut Walk) -> ColumnType 
     unless_null(graph, id, walk).unwrap_or(ColumnType::Json)
 }
 
-/// `None` for a subschema that allows only null.
+/// Returns the column type of a subschema, or `None` if the subschema allows only null.
 fn unless_null(graph: &Graph, id: Id, walk: &mut Walk) -> Option<ColumnType> {
     let id = graph.target(id);
     let node = &graph.nodes[id];
@@ -83,7 +83,8 @@ fn of_either(one: ColumnType, other: ColumnType) -> ColumnType {
     }
 }
 
-/// The properties of all parts, or else the first part that has a type.
+/// Merges the properties of all parts into one record. If no part has properties, returns the first part that has a
+/// specific type.
 fn of_all(parts: Vec<ColumnType>) -> Option<ColumnType> {
     let (mut fields, mut first) = (IndexMap::new(), None);
     for part in parts {

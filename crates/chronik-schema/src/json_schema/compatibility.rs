@@ -1,11 +1,11 @@
-//! Finds what keeps a reader's schema from accepting the records of a writer's schema, by the rules of
-//! Confluent's registry and under their names.
+//! Finds the reasons why a reader's schema would reject records of a writer's schema. The rules and their names are
+//! those of Confluent's registry.
 //!
-//! A pair of nodes counts as compatible until a check refutes it, and then the pairs that relied on it
-//! are checked again. Recursive schemas therefore need no stack, and no pair is explored twice. A second
-//! pass follows the refuted pairs from the root and reports them with their paths.
+//! A pair of nodes is assumed to be compatible until a check refutes that. The pairs that relied on the assumption are
+//! then checked again. Recursive schemas therefore need no stack, and no pair is explored twice. A second pass follows
+//! the refuted pairs from the root and reports them with their paths.
 //!
-//! The changes that pass although a value can become invalid are listed in `docs/schema-formats.md`.
+//! `docs/schema-formats.md` lists the changes that pass the check although they can make a value invalid.
 
 mod arrays;
 mod combined;
@@ -24,7 +24,7 @@ use crate::{Budget, Incompatibility, Invalid};
 /// The report stops at this many findings.
 const FINDINGS_MAX: usize = 100;
 
-/// What the memory of a pair or of a finding costs of the budget.
+/// The budget steps that are charged for the memory of one pair or one finding.
 const ENTRY_STEPS: usize = 4;
 
 /// How many bytes of names and values are compared in one step.
@@ -36,7 +36,7 @@ const PATTERNS_MAX: usize = 100;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Policy {
     Strict,
-    /// It does not matter whether an object is open or closed.
+    /// Ignores whether an object is open or closed.
     Lenient,
 }
 
@@ -68,12 +68,12 @@ struct Comparison<'a> {
     reader: &'a Graph,
     writer: &'a Graph,
     policy: Policy,
-    /// Whether the two graphs have changed places, as they do below `not`.
+    /// Whether the reader's and the writer's graphs are swapped, as they are inside a `not`.
     is_reversed: bool,
     indexes: BTreeMap<(bool, Id, Id), usize>,
     pairs: Vec<Pair>,
     queue: VecDeque<usize>,
-    /// The pair being checked, and what the check has found.
+    /// The index of the pair being checked. `findings` holds the results of that check.
     current: usize,
     findings: Vec<Finding>,
     engine: Engine,
@@ -91,7 +91,7 @@ struct Pair {
     dependents: Vec<usize>,
 }
 
-/// The paths are relative to the pair.
+/// A result of checking a pair. Its path is relative to that pair.
 enum Finding {
     Broken(Incompatibility),
     Nested { path: String, pair: usize },
@@ -207,7 +207,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Whether the writer's node accepts all that the reader's does.
+    /// Whether the writer's node accepts every value that the reader's node accepts.
     fn is_within(&mut self, reader: Id, writer: Id) -> Result<bool, Invalid> {
         self.reverse();
         let accepts = self.accepts(writer, reader);
@@ -215,7 +215,8 @@ impl Comparison<'_> {
         accepts
     }
 
-    /// Compares a keyword whose absence allows anything. `rule` is the one for adding it.
+    /// Compares an optional keyword, whose absence allows any value. `rule` is reported if only the reader has the
+    /// keyword.
     fn optional(
         &mut self,
         (keyword, rule): (&str, &'static str),
@@ -239,7 +240,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// `rules` are those for a reader that forbids, and one that constrains, what is not listed.
+    /// Compares the constraints on unlisted properties or items. `rules[0]` is reported if the reader forbids them, and
+    /// `rules[1]` if it constrains them.
     fn unlisted(
         &mut self,
         keyword: &str,
@@ -272,7 +274,7 @@ impl Comparison<'_> {
         self.is_reversed = !self.is_reversed;
     }
 
-    /// The index of a pair. A new pair is queued for its check.
+    /// Returns the index of a pair. A new pair is queued to be checked.
     fn index(&mut self, reader: Id, writer: Id) -> Result<usize, Invalid> {
         let (reader, writer) = (self.reader.target(reader), self.writer.target(writer));
         let (is_reversed, next) = (self.is_reversed, self.pairs.len());
@@ -295,7 +297,7 @@ impl Comparison<'_> {
         Ok(index)
     }
 
-    /// Whether the pair is compatible as far as is known.
+    /// Whether the pair is compatible, according to the checks so far.
     fn accepts(&mut self, reader: Id, writer: Id) -> Result<bool, Invalid> {
         self.budget.spend()?;
         let index = self.index(reader, writer)?;
@@ -306,7 +308,7 @@ impl Comparison<'_> {
         Ok(!pair.is_refuted)
     }
 
-    /// Like [`Self::accepts`], and makes the findings of that pair part of this one's.
+    /// Like [`Self::accepts`], but also adds the findings of the given pair to those of the current pair.
     fn nested(
         &mut self,
         path: impl FnOnce() -> String,
@@ -331,7 +333,7 @@ impl Comparison<'_> {
     }
 }
 
-/// What it costs to read a node without its subschemas.
+/// The budget steps for reading a node, excluding its subschemas.
 fn steps(shape: &Shape) -> usize {
     fn texts<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
         texts
@@ -360,7 +362,7 @@ fn accepts_anything(shape: &Shape) -> bool {
     matches!(shape, Shape::Any | Shape::Literal(true))
 }
 
-/// What kind of schema a node is, for a message.
+/// Describes the kind of a node, for a message.
 fn describe(graph: &Graph, id: Id) -> String {
     let list = |parts: &[Id], separator| {
         let parts: Vec<_> = parts.iter().map(|part| kind(graph.shape(*part))).collect();

@@ -1,4 +1,5 @@
-//! Finds the branches of an `anyOf` or `oneOf` that only list values, so that one lookup replaces them.
+//! Finds the branches of an `anyOf` or `oneOf` that each allow one constant value, so that a single set lookup can
+//! replace them.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +9,11 @@ use super::instance;
 use super::meter::key_of;
 use super::model::{Combinator, Graph, Id, Shape};
 
-/// With fewer branches, the errors of the branches are worth more than a lookup.
+/// The minimum number of branches for a set lookup. With fewer, the detailed error of each branch is more useful than
+/// the speed.
 const BRANCHES_MIN: usize = 3;
 
-/// The keys of the listed values, and the other branches.
+/// Returns the lookup keys of the constant branches, and the remaining branches.
 pub(super) fn split(
     graph: &Graph,
     combinator: Combinator,
@@ -19,13 +21,13 @@ pub(super) fn split(
 ) -> (BTreeSet<String>, Vec<Id>) {
     let (mut keys, mut others) = (BTreeSet::new(), Vec::new());
     for &id in branches {
-        // Many lists may refer to one long `enum`, which is a lookup already.
+        // Only single values are merged. A long `enum` is already a lookup, and many lists of branches may refer to it.
         let own = only_value(graph, id).filter(|_| branches.len() >= BRANCHES_MIN);
         let Some(key) = own.as_ref().map(key_of) else {
             others.push(id);
             continue;
         };
-        // A value that two branches list fails a `oneOf`.
+        // A value that matches two branches must fail a `oneOf`, so the duplicate stays a separate branch.
         if !keys.insert(key) && combinator == Combinator::OneOf {
             others.push(id);
         }
@@ -33,7 +35,8 @@ pub(super) fn split(
     (keys, others)
 }
 
-/// The one short value that a subschema accepts, if it says so with `const` or `enum`, and perhaps a type.
+/// Returns the single value that a subschema accepts, if the value is short and the subschema consists of a `const` or
+/// `enum` and optionally a `type`.
 fn only_value(graph: &Graph, id: Id) -> Option<Value> {
     match graph.shape(id) {
         Shape::Enum(values) | Shape::Const(values) if values.len() == 1 => {

@@ -1,7 +1,7 @@
 //! Reads a payload into the values that the validator works on.
 //!
-//! serde_json's own reader of `Value` is not used: it has no limit on memory, and with the feature
-//! `raw_value` it replaces an object that has a certain key by the JSON in that key's string.
+//! serde_json's own deserializer for `Value` is not used, for two reasons. It has no memory limit, and with the feature
+//! `raw_value` it replaces an object that has a special key with the JSON in that key's string.
 
 use std::fmt;
 
@@ -10,14 +10,14 @@ use serde_json::{Map, Value};
 
 use crate::Invalid;
 
-/// The memory of one payload's values, without the text of its strings.
+/// The memory limit for the values of one payload, excluding the text of its strings.
 const MEMORY_BYTES_MAX: usize = 128 << 20;
 
-/// What a value takes in its array or object, and what an object with members takes itself.
+/// The estimated memory of a value in an array or object. `OBJECT_BYTES` is the overhead of a non-empty object.
 const VALUE_BYTES: usize = 64;
 const OBJECT_BYTES: usize = 640;
 
-/// The payload without a byte order mark.
+/// Returns the payload as text, without a byte order mark.
 pub(super) fn text(payload: &[u8]) -> Result<&str, Invalid> {
     let text =
         str::from_utf8(payload).map_err(|cause| Invalid::new(format!("invalid JSON: {cause}")))?;
@@ -38,7 +38,7 @@ pub(super) fn parse(payload: &[u8]) -> Result<Value, Invalid> {
     })
 }
 
-/// Holds the bytes used so far.
+/// Builds a `Value` and counts the bytes of memory used so far.
 struct Reader<'a>(&'a mut usize);
 
 impl<'de> DeserializeSeed<'de> for Reader<'_> {

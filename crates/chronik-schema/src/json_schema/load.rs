@@ -1,7 +1,7 @@
-//! Reads the subschemas that the root can reach into a [`Graph`], from a queue.
+//! Loads the subschemas that are reachable from the root into a [`Graph`], using a work queue.
 //!
-//! A keyword of another draft is ignored like any unknown one. Absent: definitions that nothing refers
-//! to, which are not checked.
+//! A keyword of another draft is ignored like any unknown keyword. Absent: checks of definitions that nothing refers
+//! to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use super::text::{self, Style, excerpt, quote, segment};
 use crate::json::Json;
 use crate::{Budget, Invalid};
 
-/// What a node costs of the budget, which limits a graph to 500,000 of them.
+/// The budget steps that one node costs. This limits a graph to 500,000 nodes.
 const NODE_STEPS: usize = 4;
 
 /// The keywords that constrain each type, even without `type`.
@@ -86,7 +86,7 @@ pub(super) fn load(resolver: &Resolver) -> Result<Graph, Invalid> {
 struct Loader<'a> {
     resolver: &'a Resolver<'a>,
     nodes: Vec<Node>,
-    /// The queue. Those before `current` are loaded.
+    /// The work queue. The entries before `current` are already loaded.
     sources: Vec<Source<'a>>,
     known: BTreeMap<*const Json, Id>,
     current: usize,
@@ -96,7 +96,7 @@ struct Loader<'a> {
 struct Source<'a> {
     at: Located<'a>,
     id: Id,
-    /// An earlier index into [`Loader::sources`], unless the step is a reference.
+    /// The index of the parent, an earlier entry of [`Loader::sources`]. Unused if `step` is a reference.
     parent: usize,
     step: Step<'a>,
 }
@@ -133,7 +133,7 @@ impl<'a> Loader<'a> {
 
     fn shape(&mut self) -> Result<Shape, Invalid> {
         let mut parts = self.references()?;
-        // Before 2019-09, the keywords beside a `$ref` mean nothing.
+        // Before draft 2019-09, the keywords next to a `$ref` are ignored.
         if parts.is_empty() || self.draft() >= Draft::V2019 {
             self.add_types(&mut parts)?;
             self.add_values(&mut parts)?;
@@ -521,7 +521,7 @@ impl<'a> Loader<'a> {
     }
 }
 
-/// The entries of an array that holds only strings.
+/// Returns the entries of an array of strings, or `None` for any other JSON.
 fn strings(json: &Json) -> Option<BTreeSet<String>> {
     match json {
         Json::Array(items) => items

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::Invalid;
 
-/// The partner of each left branch among `right_count` right ones. `fits` is called as rarely as
-/// possible, and first for the partner that `guesses` gives for each left branch.
+/// Matches each left branch with a distinct one of `right_count` right branches, and returns the partner of each left
+/// branch. `fits` is called as rarely as possible, starting with the partners in `guesses`.
 pub(super) fn match_branches(
     guesses: &[usize],
     right_count: usize,
@@ -25,7 +25,8 @@ pub(super) fn match_branches(
         if partners[start].is_some() {
             continue;
         }
-        // A breadth-first search for a free partner, through those that are taken.
+        // A breadth-first search for an augmenting path: it passes through matched right branches and ends at a free
+        // one.
         let mut reached_from = BTreeMap::new();
         let mut queue = VecDeque::from([start]);
         let mut end = None;

@@ -1,8 +1,8 @@
 //! Limits the time and the stack of one validation, for which the jsonschema crate has no setting.
 //!
-//! The translated schema applies each subschema only if a custom keyword has charged its cost. Once a
-//! limit is reached, no further subschema is entered, and the verdict is discarded. A keyword gets no
-//! context from the crate, so the meter belongs to the thread.
+//! The translated schema applies each subschema only after a custom keyword has charged its cost. Once a limit is
+//! reached, no further subschema is entered, and the validation result is discarded. The crate passes no context to a
+//! keyword, so the meter is thread-local.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -23,7 +23,8 @@ const STEPS: Allowance = Allowance {
     per_byte: 64,
 };
 
-/// The states of patterns times the bytes that they are run on. The engine rarely visits them all.
+/// The allowance for pattern matching, counted as pattern states times bytes matched. The engine rarely visits all
+/// states.
 const PATTERN_STATES: Allowance = Allowance {
     fixed: 16_000_000,
     per_byte: 512,
@@ -35,7 +36,7 @@ const STACK_BYTES_MAX: usize = 1 << 20;
 /// How many bytes of a string are read in one step.
 pub(super) const STEP_BYTES: usize = 64;
 
-/// What a payload may use, by its size.
+/// The amount of work that one payload may use: a fixed part plus a part per payload byte.
 struct Allowance {
     fixed: usize,
     per_byte: usize,
@@ -74,7 +75,7 @@ pub(super) fn run<T>(payload_bytes: usize, validate: impl FnOnce() -> T) -> Resu
     }
 }
 
-/// Whether the validation goes on.
+/// Charges the meter, and returns whether the validation may continue.
 fn charge(steps: usize, states: usize) -> bool {
     METER.with_borrow_mut(|meter| {
         let cause = if meter.refusal.is_some() {
@@ -111,21 +112,22 @@ pub(super) enum Check {
     Charge(Cost),
     /// Fails with this message.
     Fail(String),
-    /// Stops the validation for this cause.
+    /// Stops the validation with this reason.
     Refuse(String),
-    /// `uniqueItems`. The crate's own is quadratic for arrays that hold only arrays.
+    /// Implements `uniqueItems`. The crate's own implementation is quadratic for arrays that hold only arrays.
     Unique,
-    /// Passes if the value has one of these keys.
+    /// Passes if the key of the value (see `key_of`) is in this set.
     Among(BTreeSet<String>),
 }
 
-/// What a subschema costs without the subschemas that charge for themselves.
+/// The cost of a subschema, excluding the nested subschemas that charge their own cost.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Cost {
     pub(super) steps: usize,
     pub(super) item_steps: usize,
     pub(super) member_steps: usize,
-    /// The states of the patterns for a string, and of those for the names of members.
+    /// The number of states in the patterns for a string value. `name_states` is the same for the patterns for member
+    /// names.
     pub(super) string_states: usize,
     pub(super) name_states: usize,
 }
@@ -190,7 +192,7 @@ fn are_unique(items: &[Value]) -> bool {
     })
 }
 
-/// A text that only equal values share.
+/// Returns a lookup key that two values share only if they are equal.
 pub(super) fn key_of(value: &Value) -> String {
     let mut key = String::new();
     write_key(&mut key, value);

@@ -1,8 +1,8 @@
 //! A schema as a graph of nodes with one constraint each, the same for every draft.
 //!
-//! A subschema with keywords of several kinds, such as `type` and `enum`, is a conjunction of one node
-//! per kind, and a list of types is a disjunction. Confluent's compatibility rules are defined on that
-//! form. Absent: annotations, but for the `format` of dates and times.
+//! A subschema with keywords of several kinds, such as `type` and `enum`, is a conjunction of one node per kind, and a
+//! list of types is a disjunction. Confluent's compatibility rules are defined on that form. Absent: annotations,
+//! except the `format` of dates and times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub(super) struct Graph {
 }
 
 impl Graph {
-    /// The node that `id` stands for, which is no reference.
+    /// Returns the target of `id` if it is a reference, or else `id` itself.
     pub(super) fn target(&self, id: Id) -> Id {
         match self.nodes[id].shape {
             Shape::Reference(target) => target,
@@ -41,12 +41,12 @@ pub(super) struct Node {
 
 #[derive(Default)]
 pub(super) enum Shape {
-    /// An object without constraints.
+    /// A schema without constraints, such as `{}`.
     #[default]
     Any,
     /// `true` or `false`.
     Literal(bool),
-    /// Once the graph is loaded, the target is no reference itself.
+    /// A reference to another node. Once the graph is loaded, the target is never another reference.
     Reference(Id),
     Null,
     Boolean,
@@ -78,7 +78,7 @@ impl Shape {
     }
 }
 
-/// By their text in the style `Comparable`.
+/// The values of an `enum` or `const`, keyed by their text in the style `Comparable`.
 pub(super) type Values = BTreeMap<String, Json>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,9 +86,9 @@ pub(super) enum Combinator {
     AllOf,
     AnyOf,
     OneOf,
-    /// The kinds of keywords in one subschema, which all apply.
+    /// Joins the different kinds of keywords in one subschema. All of them apply.
     Keywords,
-    /// The entries of a list in `type`, of which one applies.
+    /// Joins the entries of a `type` list. One of them must apply.
     Types,
 }
 
@@ -123,7 +123,7 @@ pub(super) struct Strings {
     pub(super) is_typed: bool,
     pub(super) length: Range,
     pub(super) pattern: Option<String>,
-    /// The `format`, if it is one that has a column type. It constrains nothing.
+    /// The `format`, if it maps to a column type. It is not validated.
     pub(super) format: Option<TimeFormat>,
 }
 
@@ -138,7 +138,7 @@ pub(super) struct Numbers {
     pub(super) is_integer: bool,
     pub(super) inclusive: Range,
     pub(super) exclusive: Range,
-    /// Draft 4's flags that exclude the `minimum` and the `maximum`.
+    /// Draft 4's boolean flags that make `minimum` and `maximum` exclusive.
     pub(super) excludes_limits: [bool; 2],
     pub(super) multiple_of: Option<Bound>,
 }

@@ -1,7 +1,7 @@
-//! Regular expressions: what one can cost, and how the linear-time engine runs it.
+//! Regular expressions: estimates their cost and runs them on the linear-time engine.
 //!
-//! That engine has no look-around and no backreferences. Look-aheads right after a leading `^`, which
-//! generators write for e-mail addresses and passwords, become patterns of their own.
+//! That engine has no look-around and no backreferences. Look-aheads right after a leading `^`, which schema generators
+//! write for e-mail addresses and passwords, are split off into separate patterns.
 
 mod alphabet;
 mod live_states;
@@ -16,32 +16,32 @@ use serde_json::json;
 use self::alphabet::Alphabet;
 use self::live_states::live_states;
 
-/// The states that one thread keeps of a pattern between two matches.
+/// The size of the state cache that each thread keeps for a pattern between matches.
 const CACHE_BYTES: usize = 32 << 10;
 
-/// The compiled size of one pattern, which is the engine's default.
+/// The maximum compiled size of one pattern. This is the engine's default.
 const COMPILED_BYTES_MAX: usize = 10 << 20;
 
-/// The compiled size of all patterns of a schema, which each get an equal share.
+/// The maximum compiled size of all patterns of a schema. Each pattern gets an equal share.
 const TOTAL_BYTES_MAX: usize = 32 << 20;
 
 /// The longest pattern that is compiled.
 const TEXT_BYTES_MAX: usize = 16 << 10;
 
-/// The most look-aheads that are taken from the start of a pattern.
+/// The maximum number of look-aheads that are split off the start of a pattern.
 const LOOK_AHEADS_MAX: usize = 16;
 
-/// The most character classes in the case-insensitive patterns of a schema. The engine folds the case
-/// of each character in a class, before any limit on its size applies.
+/// The maximum number of character classes in the case-insensitive patterns of a schema. It is needed because the
+/// engine case-folds every character of a class before any of its size limits apply.
 const FOLDED_CLASSES_MAX: usize = 128;
 
-/// The most different patterns that are compiled for a schema.
+/// The maximum number of distinct patterns that are compiled for a schema.
 pub(super) const PATTERNS_MAX: usize = 2000;
 
-/// Why a pattern does not compile.
+/// The message for a pattern that does not compile.
 pub(super) const UNSUPPORTED: &str = "is too large, or has syntax that the linear-time engine lacks, such as a backreference or look-around";
 
-/// What the brackets and quantifiers of a pattern tell.
+/// The structure of a pattern, derived from its brackets and quantifiers.
 pub(super) struct Outline {
     /// A bound on the states that the engine visits for each byte.
     pub(super) states: usize,
@@ -50,10 +50,10 @@ pub(super) struct Outline {
     has_outer_alternatives: bool,
 }
 
-/// Fails for brackets that no dialect accepts.
+/// Scans the structure of a pattern. Fails for unbalanced brackets that no regex dialect accepts.
 pub(super) fn outline(pattern: &str) -> Result<Outline, &'static str> {
     let (mut group_ends, mut has_outer_alternatives) = (Vec::new(), false);
-    // The states of the enclosing groups, of the open group, and of its last element.
+    // The state counts of the enclosing groups, of the current group, and of the current group's last element.
     let (mut outer, mut states, mut last) = (Vec::new(), 0_usize, 0_usize);
     let (mut rest, mut choices) = (pattern, 0);
     while let Some(c) = rest.chars().next() {
@@ -87,7 +87,7 @@ pub(super) fn outline(pattern: &str) -> Result<Outline, &'static str> {
     if !outer.is_empty() {
         return Err("has a '(' without a ')'");
     }
-    // An anchored pattern with one quantifier, such as a limit on the length, has one path.
+    // An anchored pattern with at most one quantifier, such as a length limit, can match in only one way.
     if pattern.starts_with('^') && choices <= 1 {
         states = states.min(pattern.len());
     }
@@ -99,7 +99,7 @@ pub(super) fn outline(pattern: &str) -> Result<Outline, &'static str> {
 }
 
 fn skip_escape(text: &str) -> Result<&str, &'static str> {
-    // Java quotes everything between these two.
+    // Java treats everything between `\Q` and `\E` as literal text.
     if let Some(quoted) = text.strip_prefix('Q') {
         return Ok(quoted.split_once("\\E").map_or("", |(_, rest)| rest));
     }
@@ -119,7 +119,8 @@ fn skip_class(text: &str) -> Result<&str, &'static str> {
     }
 }
 
-/// Patterns, each with whether it must match, that together mean the same as `pattern`.
+/// Splits the leading look-aheads off `pattern`. Returns patterns that together are equivalent to it, each with a flag
+/// for whether it must match or must not match.
 fn split(pattern: &str) -> Vec<(String, bool)> {
     let outline = outline(pattern).ok();
     let outline =
@@ -145,7 +146,7 @@ fn split(pattern: &str) -> Vec<(String, bool)> {
 
 /// A compiled pattern.
 pub(super) struct Pattern {
-    /// Each with the alphabet that it reads, and whether it must match.
+    /// The parts from `split`: each has its regex, its reduced alphabet, and whether it must match.
     parts: Vec<(Regex, Option<Alphabet>, bool)>,
     /// See [`Outline::states`].
     pub(super) states: usize,
@@ -168,7 +169,7 @@ pub(super) struct Engine {
     cache: PatternCache,
     compiled_bytes_max: usize,
     folded_classes_left: usize,
-    /// An estimate of the memory of all that was compiled, once it is in use.
+    /// The estimated memory of all compiled patterns once they are in use.
     pub(super) bytes: usize,
 }
 
@@ -182,7 +183,7 @@ impl Engine {
         }
     }
 
-    /// Options with this engine, and without any way to retrieve a schema.
+    /// Returns validation options that use this engine and cannot retrieve external schemas.
     pub(super) fn options(&self) -> ValidationOptions<'static> {
         let patterns = PatternOptions::regex().size_limit(self.compiled_bytes_max);
         jsonschema::options()
@@ -192,7 +193,7 @@ impl Engine {
             .with_pattern_cache(self.cache.clone())
     }
 
-    /// `None` if the pattern is too large or needs backtracking.
+    /// Returns `None` if the pattern is too large or needs backtracking.
     pub(super) fn compile(&mut self, text: &str) -> Option<Pattern> {
         let texts = split(text);
         let bytes_max = self.compiled_bytes_max / texts.len();
@@ -210,12 +211,12 @@ impl Engine {
         Some(Pattern { parts, states })
     }
 
-    /// The text of a pattern of `patternProperties` for the jsonschema crate, which runs those itself.
+    /// Translates a pattern of `patternProperties` for the jsonschema crate, which runs these patterns itself.
     pub(super) fn compile_for_names(&mut self, text: &str) -> Option<String> {
         let hir = self.parse(text)?;
-        // This form has no nested classes, which the crate would read as JavaScript does.
+        // The printed form has no nested character classes, which the crate would misread by JavaScript's rules.
         let translated = hir.to_string();
-        // Only for its size, which the crate does not report.
+        // The pattern is built here only to measure its size, which the crate does not report.
         self.build(&hir, self.compiled_bytes_max)?;
         self.options().build(&json!({"pattern": translated})).ok()?;
         Some(translated)
@@ -252,7 +253,7 @@ pub(super) fn states_of(text: &str) -> usize {
     outline(text).map_or(text.len(), |outline| outline.states)
 }
 
-/// A bound on the classes that a flag such as `(?i)` applies to.
+/// Returns an upper bound on the number of character classes that a flag such as `(?i)` applies to.
 fn folded_classes(pattern: &str) -> usize {
     let mut groups = pattern.split("(?").skip(1);
     if !groups.any(|group| {

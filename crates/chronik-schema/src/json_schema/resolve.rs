@@ -1,6 +1,6 @@
 //! Finds the target of a `$ref` in the schema and its declared references.
 //!
-//! Absent: any other source. A URI is only a name here.
+//! Absent: any other source of schemas. A URI is only used as a name and is never fetched.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::json::Json;
 
-/// A longer URI identifies nothing, so that relative `$id`s cannot multiply a long base.
+/// Longer URIs are ignored, so that many relative `$id`s cannot each copy a long base URI.
 const URI_BYTES_MAX: usize = 1024;
 
 /// Keywords whose value is data, in which `$id` means nothing.
@@ -25,7 +25,7 @@ const MAPS: [&str; 6] = [
     "properties",
 ];
 
-/// Stands for a meta-schema, which schemas refer to without declaring it.
+/// The substitute for a meta-schema, which schemas refer to without declaring it as a reference.
 static ANYTHING: Json = Json::Bool(true);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,7 +72,7 @@ struct Resource<'a> {
 
 #[derive(Default)]
 pub(super) struct Resolver<'a> {
-    /// The first is the schema itself.
+    /// The first resource is the schema itself.
     resources: Vec<Resource<'a>>,
     by_name: BTreeMap<&'a str, usize>,
     by_uri: BTreeMap<String, usize>,
@@ -104,7 +104,7 @@ impl<'a> Resolver<'a> {
         self.resources[at.resource].draft
     }
 
-    /// `json` is a value within `parent`.
+    /// Locates `json`, which must be a value within `parent`.
     pub(super) fn child(&self, parent: Located<'a>, json: &'a Json) -> Located<'a> {
         let own = self.by_address.get(&std::ptr::from_ref(json));
         let resource = own.copied().unwrap_or(parent.resource);
@@ -115,7 +115,8 @@ impl<'a> Resolver<'a> {
         let (name, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let here = &self.resources[from.resource];
         if name.is_empty() {
-            // Generators give nested schemas an id, and still mean the document by `#`.
+            // Schema generators give nested schemas an id but still use `#` for the whole document, so fall back to the
+            // document.
             let found = self.find(from.resource, fragment);
             return found.or_else(|| self.find(here.document, fragment));
         }
@@ -133,8 +134,8 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// The target of a `$dynamicRef` or `$recursiveRef`. The dynamic scope is taken to hold the
-    /// registered schema and the resource of the reference, but none between them.
+    /// Resolves a `$dynamicRef` or `$recursiveRef`. The dynamic scope is approximated: it holds the registered schema
+    /// and the resource that contains the reference, but no resources in between.
     pub(super) fn resolve_dynamic(
         &self,
         from: Located<'a>,
@@ -210,7 +211,8 @@ impl<'a> Resolver<'a> {
         };
         let id = id.unwrap_or_default();
         let (name, fragment) = id.split_once('#').unwrap_or((id, ""));
-        // Before 2019-09, an id beside a `$ref` is ignored, although a document needs its own.
+        // Before draft 2019-09, an id next to a `$ref` is ignored. The id of a document is an exception, because the
+        // document needs it.
         let Resource {
             json: outer, draft, ..
         } = self.resources[resource];

@@ -1,4 +1,4 @@
-//! Tests of JSON schemas through the crate's interface. A single quote in a text stands for a double one.
+//! Tests of JSON schemas through the crate's interface. Single quotes in the test schemas stand for double quotes.
 
 mod compatibility;
 mod parsing;
@@ -11,7 +11,7 @@ const V4: &str = "'$schema':'http://json-schema.org/draft-04/schema#'";
 const V2019: &str = "'$schema':'https://json-schema.org/draft/2019-09/schema'";
 const V2020: &str = "'$schema':'https://json-schema.org/draft/2020-12/schema'";
 
-/// Also expands `V4`, `V2019` and `V2020`.
+/// Converts single quotes to double quotes, and expands `V4`, `V2019` and `V2020`.
 fn json(text: &str) -> String {
     let text = text
         .replace("V4", V4)
@@ -32,7 +32,8 @@ fn schema(text: &str) -> Schema {
     parse_with(text, &[]).unwrap_or_else(|cause| panic!("{text}: {cause}"))
 }
 
-/// A schema of the definitions `d0` to `d{count}`, in which `NEXT` refers to the next one.
+/// Builds a schema with the definitions `d0` to `d{count}`. `NEXT` in `link` becomes a reference to the next
+/// definition.
 fn chain(count: usize, link: &str, last: &str) -> String {
     let links = (0..count).map(|index| {
         let next = format!("{{'$ref':'#/$defs/d{}'}}", index + 1);

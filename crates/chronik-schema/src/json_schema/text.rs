@@ -1,10 +1,10 @@
-//! The text of a schema as the registry stores it, and pieces of it for messages.
+//! Prints a schema as the registry stores it, and formats excerpts of it for messages.
 
 use chronik_types::Decimal;
 
 use crate::json::Json;
 
-/// The most characters that a message repeats of one name or value.
+/// The maximum number of characters of one name or value that a message quotes.
 const EXCERPT_CHARS_MAX: usize = 200;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,7 +94,7 @@ pub(super) fn quote(name: &str) -> String {
     format!("'{}'", excerpt(name))
 }
 
-/// A key as part of a JSON Pointer.
+/// Escapes a key for use as a segment of a JSON Pointer.
 pub(super) fn segment(key: &str) -> String {
     excerpt(key).replace('~', "~0").replace('/', "~1")
 }

@@ -1,9 +1,8 @@
 //! Writes a [`Graph`] as the draft 2020-12 document that the jsonschema crate compiles.
 //!
-//! Each subschema is one entry of `$defs`, so the document is shallow and refers only to itself. Each
-//! entry begins with a charge to the meter. `anyOf`, `oneOf` and `not` become conditions of an `if`,
-//! because the crate explains their failure with every error of every branch and a copy of the value
-//! for each.
+//! Each subschema is one entry of `$defs`, so the document is shallow and refers only to itself. Each entry begins with
+//! a charge to the meter. `anyOf`, `oneOf` and `not` become conditions of an `if`. Otherwise the crate would report
+//! their failure with every error of every branch, each with a copy of the value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,16 +18,17 @@ use super::pattern::{self, Engine, PATTERNS_MAX, Pattern};
 use super::text::quote;
 use crate::Invalid;
 
-/// The most entries of `$defs`. Plain types need none.
+/// The maximum number of entries in `$defs`. Subschemas that check only the type need no entry.
 const DEFINITIONS_MAX: usize = 20_000;
 
-/// The crate divides exactly, with integers of any size.
+/// The steps charged for `multipleOf`, which is expensive because the crate divides exactly with arbitrary-precision
+/// integers.
 const MULTIPLE_OF_STEPS: usize = 16;
 
 /// The custom keyword that takes the place of `pattern`.
 pub(super) const PATTERN_KEYWORD: &str = "x-pattern";
 
-/// The most values that the crate compares one by one.
+/// The maximum number of `enum` values that the crate compares one by one. Longer lists become a set lookup.
 const COMPARED_MAX: usize = 8;
 
 pub(super) struct Translation {
@@ -40,11 +40,11 @@ pub(super) struct Translation {
 /// An entry of `$defs`, with the indexes of the entries that it refers to.
 #[derive(Default)]
 pub(super) struct Definition {
-    /// Those that apply to the same value.
+    /// The entries that apply to the same value as this entry.
     pub(super) in_place: Vec<usize>,
-    /// Those that apply to its items or members.
+    /// The entries that apply to the items or members of the value.
     pub(super) below: Vec<usize>,
-    /// The number of its subschemas, with those that have no entry.
+    /// The number of direct subschemas, including subschemas that have no entry.
     pub(super) width: usize,
     pub(super) has_unevaluated: bool,
 }
@@ -83,13 +83,13 @@ pub(super) fn translate(graph: &Graph) -> Result<Translation, Invalid> {
     })
 }
 
-/// The patterns of a graph that can be run, by their text.
+/// The compiled patterns of a graph, keyed by their text.
 pub(super) struct Patterns {
     pub(super) engine: Engine,
     pub(super) of_strings: BTreeMap<String, Arc<Pattern>>,
-    /// With the text that the crate gets.
+    /// Maps each pattern of `patternProperties` to the translated text that is passed to the crate.
     of_names: BTreeMap<String, String>,
-    /// One of the others.
+    /// The error message for one of the patterns that could not be compiled, if there are any.
     pub(super) unsupported: Option<String>,
 }
 
@@ -126,7 +126,7 @@ fn compile_patterns(graph: &Graph) -> Result<Patterns, Invalid> {
             patterns.unsupported = Some(unsupported(text));
             continue;
         };
-        // Two spellings of one pattern must stay two keys.
+        // Two patterns with the same translation must remain distinct keys, so an empty group is appended.
         while !taken.insert(translated.clone()) {
             translated.push_str("(?:)");
         }
@@ -143,7 +143,7 @@ fn unsupported(text: &str) -> String {
 struct Entry<'a> {
     graph: &'a Graph,
     patterns: &'a Patterns,
-    /// The node of each entry, and the entry of each of those nodes.
+    /// The node of each entry. `indexes` maps those nodes back to their entries.
     queue: &'a mut Vec<Id>,
     indexes: &'a mut BTreeMap<Id, usize>,
     keywords: Map<String, Value>,
@@ -221,7 +221,7 @@ impl Entry<'_> {
             true => failure,
             false => json!({"if": {keyword: list}, "else": failure}),
         };
-        // The error for an optional value is then the one of its schema.
+        // With this form, an invalid nullable value gets the specific error of the non-null branch.
         if let Some(other) = nullable {
             schema = json!({"if": {"type": "null"}, "then": schema, "else": self.in_place(other)});
         }
@@ -237,7 +237,8 @@ impl Entry<'_> {
         self.set(PATTERN_KEYWORD, text.into());
     }
 
-    /// Stops the validation of the values that meet `condition`, which need the pattern.
+    /// Handles an unsupported pattern: stops the validation of any value that meets `condition`, because such a value
+    /// needs the pattern.
     fn refuse_pattern(&mut self, condition: Value, text: &str) {
         let cause = unsupported(text);
         self.push(
@@ -346,7 +347,8 @@ impl Entry<'_> {
         self.set_below("unevaluatedProperties", objects.unevaluated);
         self.definition.has_unevaluated |= objects.unevaluated.is_some();
 
-        // The check of `required` ends at the first missing name, so the members pay for it.
+        // `required` needs no charge of its own: its check ends at the first missing name, so the charge per member
+        // covers it.
         if !objects.required.is_empty() {
             self.set("required", json!(objects.required));
         }
@@ -393,7 +395,8 @@ impl Entry<'_> {
         schema
     }
 
-    /// A plain type, or else a reference and the index of its entry.
+    /// Returns an inline schema if the node checks only the type. Otherwise returns a `$ref` and the index of the
+    /// node's entry.
     fn link(&mut self, id: Id) -> (Value, Option<usize>) {
         self.definition.width += 1;
         if let Some(schema) = plain(self.graph.shape(id)) {
@@ -422,7 +425,7 @@ impl Entry<'_> {
     }
 }
 
-/// The schema of a node that checks nothing but the type, which takes constant time.
+/// Returns the inline schema of a node that checks only the type. Such a check takes constant time.
 fn plain(shape: &Shape) -> Option<Value> {
     if let Shape::Literal(value) = shape {
         return Some((*value).into());

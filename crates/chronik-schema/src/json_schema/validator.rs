@@ -1,7 +1,7 @@
-//! Validates payloads with the jsonschema crate, in time and stack that are bounded for any schema.
+//! Validates payloads with the jsonschema crate, with bounded time and stack use for any schema.
 //!
-//! The meter bounds a validation. This file refuses the schemas that have no meaning, or that would
-//! cost the crate too much to compile or to drop.
+//! The meter bounds each validation. This file rejects schemas that are meaningless, or that would be too expensive for
+//! the crate to compile or to drop.
 
 use std::sync::Arc;
 
@@ -17,24 +17,24 @@ use super::text::{excerpt, quote};
 use super::translate::{Definition, PATTERN_KEYWORD, Translation, translate};
 use crate::{Budget, DEPTH_MAX, Invalid};
 
-/// The longest chain of subschemas and references. The crate drops one by recursion.
+/// The maximum length of a chain of subschemas and references, because the crate drops a chain recursively.
 const CHAIN_MAX: usize = 500;
 
 /// The deepest nesting below an `unevaluated` keyword, which the crate compiles with large stack frames.
 const UNEVALUATED_DEPTH_MAX: usize = 12;
 
-/// An estimate of what the crate compiles one subschema into.
+/// The estimated memory of one subschema after the crate has compiled it.
 const DEFINITION_BYTES: usize = 2 << 10;
 
 pub(super) struct Validator {
     compiled: jsonschema::Validator,
-    /// An estimate of its memory.
+    /// The estimated memory of the validator.
     pub(super) bytes: usize,
-    /// Why every payload that needs a certain pattern is refused.
+    /// The error for an unsupported pattern, if the schema has one. Every payload that needs that pattern is rejected.
     pub(super) unsupported: Option<String>,
 }
 
-/// The keyword `pattern`, with its text.
+/// Implements the keyword `pattern`. Holds the compiled pattern and its text.
 struct Matches(Arc<Pattern>, String);
 
 impl<'i> Keyword<'i> for Matches {
@@ -59,7 +59,7 @@ impl Validator {
             .map_err(|cause| Invalid::new(format!("the schema cannot validate payloads: {cause}")))
     }
 
-    /// An error names the path in the payload, but no value of it.
+    /// An error names the path in the payload, but never includes a value from the payload.
     pub(super) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
         let instance = instance::parse(payload)?;
         if meter::run(payload.len(), || self.compiled.is_valid(&instance))? {
@@ -113,7 +113,7 @@ fn compile(graph: &Graph) -> Result<Validator, Invalid> {
     })
 }
 
-/// Checks the subschemas that apply to one and the same value.
+/// Checks the subschemas that apply to the same value for cycles and excessive nesting.
 fn check_in_place(definitions: &[Definition]) -> Result<(), Invalid> {
     let order = post_order(definitions.len(), |index| {
         definitions[index].in_place.iter()
@@ -140,7 +140,8 @@ fn check_in_place(definitions: &[Definition]) -> Result<(), Invalid> {
                 "it nests more than {DEPTH_MAX} subschemas that apply to the same value"
             )));
         }
-        // The crate collects what all of these evaluate when it compiles an `unevaluated` keyword.
+        // To compile an `unevaluated` keyword, the crate walks all of these nested subschemas and collects what they
+        // evaluate.
         if definition.has_unevaluated {
             if depth > UNEVALUATED_DEPTH_MAX {
                 return Err(Invalid::new(format!(
@@ -176,7 +177,7 @@ fn check_chains(definitions: &[Definition]) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Every index after its targets, except for a target that closes a cycle.
+/// Orders the indexes so that each comes after its targets, except for a target that closes a cycle.
 fn post_order<'a, I: Iterator<Item = &'a usize>>(
     count: usize,
     targets: impl Fn(usize) -> I,

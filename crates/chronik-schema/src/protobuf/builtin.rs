@@ -27,12 +27,12 @@ static LINKED: LazyLock<Vec<(String, File)>> = LazyLock::new(|| {
     files
 });
 
-/// The files as a schema holds its references: linked and resolved.
+/// The built-in files, linked and resolved like the references of a schema.
 pub(super) fn linked() -> &'static [(String, File)] {
     &LINKED
 }
 
-/// The files are not linked.
+/// The built-in files as parsed, before linking.
 pub(super) fn files() -> impl Iterator<Item = (&'static str, &'static File)> {
     FILES.iter().map(|(name, file)| (*name, file))
 }

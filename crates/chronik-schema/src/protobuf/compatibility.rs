@@ -1,4 +1,4 @@
-//! Finds what keeps a reader's schema from reading the records of a writer's schema.
+//! Finds the reasons why a reader's schema cannot read the records of a writer's schema.
 //!
 //! Messages are matched by name, and fields by number and encoding. Each pair of messages is
 //! compared once, from a queue, so recursive and long chains of messages need no stack. The rules
@@ -16,11 +16,11 @@ use crate::{Budget, Incompatibility, Invalid};
 /// The comparison stops at this many findings.
 const FINDINGS_MAX: usize = 100;
 
-/// A resolved file with the messages that it can refer to. The built-in ones are left out, as
-/// they are the same on both sides.
+/// A resolved file with the messages that it can refer to. Built-in messages are left out, because they are the same
+/// for the reader and the writer.
 pub(super) struct Side<'a> {
     file: &'a File,
-    /// By full name, each with the length of its package's prefix in that name.
+    /// The messages by full name, each with the length of the package prefix in that name.
     messages: BTreeMap<&'a str, (&'a Message, usize)>,
 }
 
@@ -39,7 +39,7 @@ impl<'a> Side<'a> {
         Self { file, messages }
     }
 
-    /// The name of a message without its package, and the message unless it is built in.
+    /// Returns the name of a message without its package, and its definition unless it is built in.
     fn find(&self, ty: &'a Type) -> (&'a str, Option<&'a Message>) {
         let name = match ty {
             Type::Named(name) => &*name.full,

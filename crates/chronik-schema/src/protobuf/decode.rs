@@ -1,5 +1,5 @@
-//! Reads a `FileDescriptorProto` in base64, as the serializers for Python, .NET and JavaScript
-//! send it. `prost` limits its nesting. Absent: validation, which the caller does on its text.
+//! Reads a `FileDescriptorProto` in base64, as the serializers for Python, .NET and JavaScript send it. `prost` limits
+//! its nesting. Absent: validation, which the caller does on the printed text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,11 @@ use super::option_text::group_by_key;
 use super::{descriptor, editions, tokens};
 use crate::{DEPTH_MAX, Invalid};
 
-/// The name, without its number, of a message that only keeps the index of a group.
+/// The name prefix of an empty placeholder message that occupies the message index of a group. The index is appended to
+/// it.
 pub(super) const GROUP_PLACEHOLDER: &str = "GroupAtIndex";
 
-/// Every statement of Protobuf text has a `;` or a `{`, so text never passes for base64.
+/// Every statement of Protobuf text has a `;` or a `{`, so text is never mistaken for base64.
 pub(super) fn is_base64(text: &str) -> bool {
     let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=\n".contains(&byte);
     text.trim().bytes().all(is_digit)
@@ -36,7 +37,7 @@ pub(super) fn decode(text: &str) -> Result<File, Invalid> {
     let bytes = STANDARD_NO_PAD.decode(digits);
     let bytes = bytes.map_err(|error| neither(error.to_string()))?;
     let mut file = descriptor::File::decode(bytes.as_slice()).map_err(|error| {
-        // The error lists every enclosing field before its cause.
+        // The error lists every enclosing field before the cause, so only its last part is kept.
         let error = error.to_string();
         neither(error.rsplit(": ").next().unwrap_or_default().to_owned())
     })?;
@@ -73,7 +74,7 @@ struct Scope {
     depth: usize,
 }
 
-/// The messages of one scope. A group takes its own, so that each is read once.
+/// The messages of one scope. A group field takes its message out of the list, so that each message is read once.
 struct Nested<'a> {
     messages: Vec<Option<&'a descriptor::Message>>,
     indexes: BTreeMap<&'a str, usize>,
@@ -107,7 +108,8 @@ impl Scope {
                 fields: each(fields, |field| self.field(field, &mut nested))?,
             });
         }
-        // The text declares a group within its field. An empty message keeps the indexes of those after it.
+        // In text, a group is declared within its field. An empty placeholder takes its position here, so that later
+        // messages keep their indexes.
         let last = nested.messages.iter().rposition(Option::is_some);
         let listed = nested
             .messages
@@ -244,7 +246,7 @@ fn service(service: &descriptor::Service) -> Result<Service, Invalid> {
     })
 }
 
-/// One statement for each range and name.
+/// Returns one statement for each range and each name.
 fn reserved(
     ranges: &[descriptor::Range],
     inclusive: fn(i32) -> i32,

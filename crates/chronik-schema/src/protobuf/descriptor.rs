@@ -1,5 +1,5 @@
-//! The messages of `google/protobuf/descriptor.proto`, with options left as bytes: the types of
-//! `prost-types` would drop extensions, and Confluent's field tags are one.
+//! The messages of `google/protobuf/descriptor.proto`, with options left as bytes. The types of `prost-types` would
+//! drop extensions, and Confluent's field tags are an extension.
 
 #[derive(prost::Message)]
 pub(super) struct File {

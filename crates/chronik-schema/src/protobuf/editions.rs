@@ -1,5 +1,6 @@
-//! Rewrites the descriptor of a Protobuf edition as proto3, or as proto2 if it needs that, because the
-//! registry stores text, which clients parse without editions. Records keep their meaning.
+//! Rewrites a descriptor that uses Protobuf editions as proto3, or as proto2 if its features require that. This is
+//! needed because the registry stores text, and clients parse that text without support for editions. Records keep
+//! their meaning.
 //!
 //! Absent: delimited message fields, which only a group can express.
 
@@ -21,7 +22,7 @@ const EXPANDED: i32 = 2;
 const UNVERIFIED: i32 = 3;
 const DELIMITED: i32 = 2;
 
-/// What matters of `google.protobuf.FeatureSet`.
+/// The relevant fields of `google.protobuf.FeatureSet`.
 #[derive(Clone, Copy, prost::Message)]
 struct Features {
     #[prost(int32, optional, tag = "1")]
@@ -116,7 +117,7 @@ pub(super) fn lower(file: &mut File) -> Result<(), Invalid> {
 }
 
 impl Features {
-    /// These editions allow the features of a field only on the field and on the file.
+    /// Merges a field's features over the file's. The supported editions allow field features only at these two levels.
     fn of_field(self, field: &Field) -> Self {
         let own = FieldOptions::decode(field.options()).ok();
         let own = own.and_then(|it| it.features).unwrap_or_default();
@@ -132,7 +133,7 @@ impl Features {
 
 struct Parts<'a> {
     inherited: Features,
-    /// Each with whether it is the key or the value of a map.
+    /// All fields of the file, each with a flag for whether it is the key or the value of a map.
     fields: Vec<(&'a mut Field, bool)>,
     /// The names of the entry messages of maps.
     entries: BTreeSet<String>,
@@ -140,7 +141,7 @@ struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// Recurses no deeper than `prost` has.
+    /// Collects the fields of `messages` recursively. The nesting limit of `prost` bounds the depth.
     fn add(&mut self, messages: &'a mut [Message], enums: &[Enum]) {
         for enumeration in enums {
             let own = EnumOptions::decode(enumeration.options()).ok();

@@ -32,7 +32,8 @@ pub(super) fn encode(file: &File, references: &[(String, File)]) -> String {
         syntax: file.syntax.map(|syntax| syntax.name().to_owned()),
         ..Default::default()
     };
-    // A client links the descriptor, which fails on an import that is missing or cannot be found.
+    // A client links the descriptor, and that fails if a needed import is missing or a listed import cannot be found.
+    // So the used built-in files are added and unknown imports are dropped.
     let references: BTreeSet<_> = references.iter().map(|(name, _)| name.as_str()).collect();
     let written = file.imports.iter().map(|(kind, n)| (*kind, n.as_str()));
     let implied = file.builtins_used.iter().map(|n| (ImportKind::Plain, *n));
@@ -56,7 +57,7 @@ struct Encoder {
 }
 
 impl Encoder {
-    /// Returns a message that holds nothing but the types.
+    /// Returns a message descriptor that serves only as a container for `types`.
     fn types(&self, types: &Types) -> descriptor::Message {
         let mut proto = descriptor::Message {
             messages: types.messages.iter().map(|m| self.message(m)).collect(),
@@ -105,7 +106,8 @@ impl Encoder {
 
     fn enumeration(&self, enumeration: &Enum) -> descriptor::Enum {
         let mut values: Vec<_> = enumeration.values.iter().collect();
-        // Normalization sorts negative values first, but a client links a proto3 enum only if zero is.
+        // Normalization sorts negative values first, but a client can link a proto3 enum only if its first value is
+        // zero.
         if self.is_proto3
             && let Some(zero) = values.iter().position(|value| value.number == 0)
         {
@@ -125,7 +127,7 @@ impl Encoder {
         }
     }
 
-    /// Adds the message of a map or a group to `nested`.
+    /// Encodes a field. For a map or a group, also adds its message to `nested`.
     fn field(&self, field: &Field, nested: &mut Vec<descriptor::Message>) -> descriptor::Field {
         let mut label = field.label;
         let (wire_type, type_name) = match &field.ty {
@@ -217,7 +219,7 @@ fn service(service: &Service) -> descriptor::Service {
     }
 }
 
-/// `past_end` is 1 where the descriptor's end is exclusive.
+/// `past_end` is added to the end of each range: 1 if the descriptor's end is exclusive, otherwise 0.
 fn ranges(statements: &[Vec<Reserved>], past_end: i32) -> Vec<descriptor::Range> {
     let ranges = statements.iter().flatten().filter_map(|item| match item {
         Reserved::Range(start, end) => Some(descriptor::Range {

@@ -1,4 +1,4 @@
-//! The options that are carried between text and descriptors: the standard ones and those of
+//! The options that survive conversion between text and descriptors: the standard options and those of
 //! `confluent/meta.proto`. Absent: other custom options, which Confluent's registry drops too.
 
 use prost::encoding::{self, DecodeContext, WireType};
@@ -6,14 +6,14 @@ use prost::encoding::{self, DecodeContext, WireType};
 use super::model::{Setting, Value};
 use super::normalize::resolved_options;
 
-/// A field of an options message: its name, number and type. A table of them is in the order in
-/// which the options are printed.
+/// A field of an options message: its name, number and type. Each table of these fields lists the options in the order
+/// in which they are printed.
 pub(super) struct Known(&'static str, u32, Kind);
 
 enum Kind {
     Bool,
     Text,
-    /// The names of the values from 0 on.
+    /// The names of the enum's values, indexed by number.
     Enum(&'static [&'static str]),
     Message(&'static [Known]),
     Repeated(&'static Kind),
@@ -96,7 +96,7 @@ const fn meta(name: &'static str) -> Known {
     Known(name, 1088, Message(META))
 }
 
-/// Takes a resolved setting.
+/// Whether an option survives conversion to a descriptor. The setting must already be resolved.
 pub(super) fn is_kept_in_descriptors(setting: &Setting) -> bool {
     let tables = [FILE, MESSAGE, FIELD, ENUM, ENUM_VALUE, SERVICE, METHOD];
     setting.is("default")
@@ -114,7 +114,7 @@ impl Known {
     }
 }
 
-/// `None` if the bytes are not a valid message.
+/// Decodes an options message. Returns `None` if the bytes are not a valid message.
 pub(super) fn decode(table: &[Known], bytes: &[u8]) -> Option<Vec<Setting>> {
     let entries = decode_message(table, bytes)?.into_iter();
     let settings = entries.map(|(known, value)| Setting {
@@ -156,7 +156,7 @@ fn decode_message<'t>(table: &'t [Known], mut bytes: &[u8]) -> Option<Vec<(&'t K
     Some(entries.collect())
 }
 
-/// `None` if the field is missing or holds something else than its type.
+/// Returns `None` if the field is missing or holds a value of the wrong type.
 fn decode_value(kind: &Kind, occurrences: &[Raw]) -> Option<Value> {
     Some(match (kind, *occurrences.last()?) {
         (Bool, Raw::Varint(number)) => Value::Word((number != 0).to_string()),
@@ -170,7 +170,8 @@ fn decode_value(kind: &Kind, occurrences: &[Raw]) -> Option<Value> {
             Value::List(items.collect::<Option<_>>()?)
         }
         (Message(table), Raw::Bytes(_)) => {
-            // The occurrences of a single message are merged, which their concatenation does.
+            // Protobuf merges multiple occurrences of a non-repeated message. Concatenating their bytes has that
+            // effect.
             let parts = occurrences.iter().flat_map(|raw| match raw {
                 Raw::Bytes(bytes) => *bytes,
                 Raw::Varint(_) => &[],
@@ -182,7 +183,7 @@ fn decode_value(kind: &Kind, occurrences: &[Raw]) -> Option<Value> {
     })
 }
 
-/// `None` if none of the settings is in the table.
+/// Encodes an options message. Returns `None` if none of the settings is in the table.
 pub(super) fn encode(table: &[Known], settings: &[Setting]) -> Option<Vec<u8>> {
     let settings = resolved_options(settings.to_vec());
     let bytes = encode_message(table, |known| {

@@ -1,8 +1,8 @@
 //! Finds the declaration of every type name and custom option, and refuses names and field numbers
 //! that are used twice.
 //!
-//! As in Confluent's registry, a file sees all of its references and the built-in files whether it
-//! imports them or not, and an option without a declaration is accepted.
+//! As in Confluent's registry, a file can use all of its references and the built-in files even without importing them,
+//! and an undeclared option is accepted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use super::model::{Extension, Field, File, Message, Setting, Type, TypeName, Typ
 use super::{builtin, in_reference};
 use crate::{DEPTH_MAX, Invalid};
 
-/// The limit on a full name. Linking repeats the name of a scope for everything in it.
+/// The maximum length of a full name. It bounds memory, because linking copies the name of a scope into every name
+/// within that scope.
 pub(super) const NAME_BYTES_MAX: usize = 512;
 
 pub(super) fn link(file: &mut File, imports: &mut [(String, File)]) -> Result<(), Invalid> {
@@ -45,7 +46,7 @@ struct Symbols(Vec<Symbol>);
 
 #[derive(Default)]
 struct Symbol {
-    /// With a leading dot; empty for the root.
+    /// The full name with a leading dot, or empty for the root.
     full_name: Arc<str>,
     parent: Option<usize>,
     children: BTreeMap<String, usize>,
@@ -162,7 +163,7 @@ impl Symbols {
 
 struct Linker<'a> {
     symbols: &'a mut Symbols,
-    /// The likely cause of an unknown type.
+    /// The likely cause of an unknown type, which is appended to that error message.
     hint: &'a str,
     builtins_used: BTreeSet<&'static str>,
 }

@@ -14,7 +14,7 @@ pub(super) struct File {
     pub options: Vec<Setting>,
     pub types: Types,
     pub services: Vec<Service>,
-    /// The built-in files whose types the file uses. Linking sets it.
+    /// The built-in files whose types this file uses. Set by linking.
     pub builtins_used: std::collections::BTreeSet<&'static str>,
 }
 
@@ -33,7 +33,7 @@ impl Syntax {
     }
 }
 
-/// In the order in which imports are printed.
+/// The kind of an import. The variants are in the order in which imports are printed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ImportKind {
     Plain,
@@ -41,10 +41,10 @@ pub(super) enum ImportKind {
     Weak,
 }
 
-/// What both a file and a message can declare.
+/// The declarations that both a file and a message can contain.
 #[derive(Clone, Default)]
 pub(super) struct Types {
-    /// Records name their message by its index, so this order never changes.
+    /// Records identify their message by its index, so this order must never change.
     pub messages: Vec<Message>,
     pub enums: Vec<Enum>,
     pub extends: Vec<Extend>,
@@ -53,7 +53,7 @@ pub(super) struct Types {
 #[derive(Clone, Default)]
 pub(super) struct Message {
     pub name: String,
-    /// With a leading dot. Linking sets it.
+    /// The full name with a leading dot. Set by linking.
     pub full_name: String,
     pub reserved: Vec<Vec<Reserved>>,
     pub options: Vec<Setting>,
@@ -72,7 +72,7 @@ impl Message {
         self.fields.iter().map(|f| (f, None)).chain(members)
     }
 
-    /// The bodies of the groups among its fields.
+    /// The bodies of the message's group fields.
     pub(super) fn groups(&self) -> impl Iterator<Item = &Message> {
         self.all_fields().filter_map(|(field, _)| field.group())
     }
@@ -97,10 +97,11 @@ pub(super) struct Oneof {
 pub(super) struct Field {
     pub label: Option<Label>,
     pub ty: Type,
-    /// In lower case for a group.
+    /// The field's name. For a group, it is the group's name in lower case.
     pub name: String,
     pub number: i32,
-    /// `default` and `json_name` are among them, last and in this order until they are sorted.
+    /// The field's options. `default` and `json_name` are included, and come last in that order until the options are
+    /// sorted.
     pub options: Vec<Setting>,
 }
 
@@ -125,7 +126,7 @@ pub(super) enum Type {
 #[derive(Clone)]
 pub(super) struct TypeName {
     pub written: String,
-    /// With a leading dot. Linking sets it, and `is_enum`.
+    /// The full name with a leading dot. Linking sets this field and `is_enum`.
     pub full: std::sync::Arc<str>,
     pub is_enum: bool,
 }
@@ -207,7 +208,7 @@ impl Setting {
 
 #[derive(Clone)]
 pub(super) struct Extension {
-    /// With a leading dot.
+    /// The full name with a leading dot.
     pub full_name: std::sync::Arc<str>,
     pub is_repeated: bool,
 }
@@ -239,7 +240,7 @@ pub(super) fn json_name(field_name: &str) -> String {
     parts.fold(first, |name, part| name + &capitalized(part))
 }
 
-/// The name of the message that stands for a map field in a descriptor: `ByIdEntry` for `by_id`.
+/// The name of the entry message that represents a map field in a descriptor: `ByIdEntry` for `by_id`.
 pub(super) fn map_entry_name(field_name: &str) -> String {
     capitalized(&json_name(field_name)) + "Entry"
 }

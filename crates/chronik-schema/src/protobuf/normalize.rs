@@ -1,8 +1,8 @@
 //! Rewrites a linked file so that different spellings of one schema become equal.
 //!
-//! [`resolve`] qualifies names, turns entry messages back into maps, and merges and sorts options.
-//! [`sort`] then orders fields and enum values by number. Absent: any reordering of messages,
-//! because records name them by index.
+//! [`resolve`] qualifies names, turns entry messages back into maps, and merges and sorts options. [`sort`] then orders
+//! fields and enum values by number. Absent: any reordering of messages, because records identify their message by
+//! index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -23,13 +23,14 @@ pub(super) enum CustomOptions {
     Ignore,
 }
 
-/// Which entry messages become maps again.
+/// Selects which map entry messages are turned back into map fields.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Entries {
     All,
-    /// Those whose removal changes the index of no other message.
+    /// Only the entry messages whose removal does not change the index of another message.
     Trailing,
-    /// Also those that have the name and the fields of an entry, but lack the option `map_entry`.
+    /// All entry messages, including messages that have the name and the fields of an entry but lack the option
+    /// `map_entry`.
     Unmarked,
 }
 
@@ -77,11 +78,12 @@ pub(super) fn sort(file: &mut File) {
     });
 }
 
-/// A text that a resolved file shares with its descriptor. The order of fields counts.
+/// Prints a resolved file in a form that is equal for the file and for its descriptor. The order of fields is
+/// significant.
 pub(super) fn essence(mut file: File, custom: CustomOptions) -> String {
     walk(&mut file, &mut |node| match node {
         Node::Field(Field { name, options, .. }) => {
-            // Some generators write every JSON name into the descriptor.
+            // Some generators write the default JSON name of every field into the descriptor, so it is dropped here.
             let implied = Value::String(json_name(name).into_bytes());
             options.retain(|setting| !(setting.is("json_name") && setting.value == implied));
         }
@@ -93,7 +95,8 @@ pub(super) fn essence(mut file: File, custom: CustomOptions) -> String {
     print::print(&file)
 }
 
-/// The options that a file uses, without two that Karapace keeps only in part.
+/// The names of the options that a file uses, except `deprecated` and `optimize_for`, which Karapace keeps only in
+/// part.
 pub(super) fn option_names(mut file: File) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     walk(&mut file, &mut |node| {
@@ -105,8 +108,8 @@ pub(super) fn option_names(mut file: File) -> BTreeSet<String> {
     names
 }
 
-/// Removes what no record depends on: services, declarations of options, the reserved values of enums, and the
-/// options other than `default` and those in `kept`.
+/// Removes the parts that do not affect records: services, declarations of options, the reserved values of enums, and
+/// all options except `default` and those in `kept`.
 pub(super) fn drop_annotations(file: &mut File, kept: &BTreeSet<String>) {
     file.services.clear();
     walk(file, &mut |node| match node {
@@ -128,7 +131,7 @@ enum Node<'a> {
     Options(&'a mut Vec<Setting>),
 }
 
-/// Visits each node before what it contains.
+/// Visits each node before its children.
 fn walk(file: &mut File, visit: &mut dyn FnMut(Node)) {
     visit(Node::Options(&mut file.options));
     walk_types(&mut file.types, visit);
@@ -189,7 +192,8 @@ fn qualify_type(ty: &mut Type) {
     }
 }
 
-/// A descriptor has a repeated field and an entry message for each map.
+/// Turns entry messages back into map fields. A descriptor represents each map as a repeated field and an entry
+/// message.
 fn restore_maps(message: &mut Message, entries: Entries) {
     if entries == Entries::Unmarked {
         mark_entries(message);
@@ -214,7 +218,8 @@ fn restore_maps(message: &mut Message, entries: Entries) {
     }
 }
 
-/// Karapace stores the entries of a descriptor's maps as ordinary messages.
+/// Adds the option `map_entry` to messages that look like map entries, because Karapace stores the entries of a
+/// descriptor's maps as ordinary messages.
 fn mark_entries(message: &mut Message) {
     let names = message.fields.iter().map(|it| map_entry_name(&it.name));
     let names: BTreeSet<_> = names.collect();
@@ -293,7 +298,7 @@ pub(super) fn resolved_options(mut settings: Vec<Setting>) -> Vec<Setting> {
     resolved
 }
 
-/// Whether the setting may be one of several that together give one message its value.
+/// Whether the setting may be one of several settings that each set a part of the same message-valued option.
 fn is_part(setting: &Setting) -> bool {
     let is_single = setting.extension.as_ref().is_some_and(|e| !e.is_repeated);
     is_single && matches!(setting.value, Value::Message(_))
@@ -308,7 +313,7 @@ fn merged(values: Vec<Value>) -> Value {
         _ => Vec::new(),
     });
     let entries = group_by_key(entries).into_iter().map(|(key, values)| {
-        // The entries of a map, such as Confluent's `params`, stay apart.
+        // The entries of a map, such as Confluent's `params`, must not be merged with each other.
         let is_entry = |v: &Value| matches!(v, Value::Message(e) if e.iter().any(|e| e.0 == "key"));
         let combine = if values.iter().all(is_entry) {
             join
@@ -336,7 +341,7 @@ fn normal_value(value: Value) -> Value {
     }
 }
 
-/// The shortest decimal spelling; `None` if `word` is not a finite number.
+/// Returns the shortest decimal spelling of `word`, or `None` if it is not a finite number.
 pub(super) fn normal_number(word: &str) -> Option<String> {
     let (sign, digits) = word.strip_prefix('-').map_or(("", word), |d| ("-", d));
     let digits = digits.to_ascii_lowercase();

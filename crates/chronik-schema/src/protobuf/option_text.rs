@@ -30,7 +30,8 @@ pub(super) fn setting(tokens: &mut Tokens) -> Result<Setting, Invalid> {
             let names = tokens.word()?.split('.').filter(|name| !name.is_empty());
             parts.extend(names.map(str::to_owned));
         }
-        // Normalization turns each part into a level of the value.
+        // The depth limit applies here, because normalization turns each part of the name into one nesting level of the
+        // value.
         check_depth(tokens, parts.len())?;
     }
     let mut parts = parts.into_iter();
@@ -89,7 +90,7 @@ fn collect_entries(entries: Vec<(String, Value)>) -> Value {
     Value::Message(joined.collect())
 }
 
-/// Keeps the order in which the keys first occur.
+/// Groups the values by key, in the order in which the keys first occur.
 pub(super) fn group_by_key<T>(
     entries: impl IntoIterator<Item = (String, T)>,
 ) -> IndexMap<String, Vec<T>> {
@@ -100,7 +101,7 @@ pub(super) fn group_by_key<T>(
     groups
 }
 
-/// The only value, or one list of the items of all values.
+/// Returns a single value unchanged, and flattens several values into one list.
 pub(super) fn join(values: Vec<Value>) -> Value {
     let values = match <[Value; 1]>::try_from(values) {
         Ok([only]) => return only,

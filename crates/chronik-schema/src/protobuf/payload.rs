@@ -46,7 +46,8 @@ impl Codec<'_> {
         })
     }
 
-    /// The message that [`Self::decode`] shows, as [`Self::validated`] returns it.
+    /// Returns the message that [`Self::decode`] decodes, in the same form as [`Self::validated`]. It also accepts a
+    /// payload without message indexes.
     pub(super) fn shown<'p>(&self, payload: &'p [u8]) -> Result<(usize, &'p [u8]), Invalid> {
         let validated = self.validated(payload);
         validated.or_else(|cause| self.validated_without_indexes(payload).ok_or(cause))
@@ -94,8 +95,9 @@ impl Codec<'_> {
         Ok((message, payload))
     }
 
-    /// `@kafkajs/confluent-schema-registry` writes the first message without indexes. No message
-    /// begins with a byte below 8, so a record with up to three indexes never passes for one.
+    /// Validates the payload as the file's first message without indexes, which is how
+    /// `@kafkajs/confluent-schema-registry` writes it. No message begins with a byte below 8, so a record with up to
+    /// three indexes is never mistaken for this form.
     fn validated_without_indexes<'p>(&self, payload: &'p [u8]) -> Option<(usize, &'p [u8])> {
         let first = self.file.types.messages.first()?;
         let message = self.layout.position(first).ok()?;
@@ -129,7 +131,8 @@ impl Codec<'_> {
         Ok(message)
     }
 
-    /// A name can leave out its package and its outer messages if only one message ends with it.
+    /// Finds a message by name. The name may omit the package and the outer messages if only one full name ends with
+    /// it.
     fn find_by_name(&self, name: Option<&str>) -> Result<(Vec<usize>, &Message), Invalid> {
         let Some(name) = name else {
             let first = self.file.types.messages.first().map(|m| (vec![0], m));
@@ -154,8 +157,9 @@ impl Codec<'_> {
     }
 }
 
-/// Serializers that count in a compiled descriptor also count its messages for maps and groups,
-/// which the text does not list. An index past the listed messages can only be such a count.
+/// Returns the nested message with this index. Serializers that take indexes from a compiled descriptor also count the
+/// messages generated for maps and groups, which the text does not list. An index past the listed messages must come
+/// from such a serializer, so the unlisted messages are subtracted from it.
 fn nested(outer: &Message, index: usize) -> Option<&Message> {
     let messages = &outer.types.messages;
     messages.get(index).or_else(|| {
@@ -165,7 +169,7 @@ fn nested(outer: &Message, index: usize) -> Option<&Message> {
     })
 }
 
-/// Adds each message with its indexes, before the ones nested in it.
+/// Adds each message with its indexes to `all`, before its nested messages.
 fn list_messages<'a>(
     messages: &'a [Message],
     outer: &[usize],

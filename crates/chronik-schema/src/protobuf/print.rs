@@ -1,5 +1,5 @@
-//! Prints a file in the layout of Confluent's registry, which ids and GUIDs depend on to the byte.
-//! Absent: sorting, which `normalize` does on the tree.
+//! Prints a file in the layout of Confluent's registry. The output must match byte for byte, because ids and GUIDs
+//! depend on it. Absent: sorting, which `normalize` does on the tree.
 
 use prost_types::field_descriptor_proto::Label;
 
@@ -14,7 +14,7 @@ pub(super) fn print(file: &File) -> String {
     printer.text
 }
 
-/// A type as a field declares it.
+/// Returns a type as it is written in a field declaration.
 pub(super) fn type_text(ty: &Type) -> String {
     match ty {
         Type::Scalar(scalar) => scalar.as_str_name()["TYPE_".len()..].to_ascii_lowercase(),
@@ -24,7 +24,7 @@ pub(super) fn type_text(ty: &Type) -> String {
     }
 }
 
-/// With a space after it.
+/// Returns the label with a trailing space, or an empty string if there is no label.
 pub(super) fn label_text(label: Option<Label>) -> &'static str {
     match label {
         None => "",
@@ -221,7 +221,7 @@ impl Printer {
         }
     }
 
-    /// One item on each line, with commas between them.
+    /// Prints the items one per line, separated by commas.
     fn list<T>(&mut self, open: &str, items: &[T], close: &str, print: impl Fn(&mut Self, &T)) {
         self.put(open);
         self.depth += 1;
@@ -233,7 +233,7 @@ impl Printer {
         self.put(close);
     }
 
-    /// A line break and then the items, unless there are none.
+    /// Prints a line break and then the items. Prints nothing if there are no items.
     fn section<T>(
         &mut self,
         indent: usize,
@@ -249,7 +249,7 @@ impl Printer {
         self.depth -= indent;
     }
 
-    /// Empty lines are indented too. A line break may only end `text`.
+    /// Appends `text`, indenting each new line, even an empty one. `text` may contain a line break only at its end.
     fn put(&mut self, text: &str) {
         if self.text.ends_with('\n') {
             self.text.extend(std::iter::repeat_n("  ", self.depth));

@@ -1,5 +1,5 @@
-//! Reads and replaces the `tags` in the options `(confluent.message_meta)` and
-//! `(confluent.field_meta)`, which data contracts select fields by.
+//! Reads and replaces the `tags` in the options `(confluent.message_meta)` and `(confluent.field_meta)`. Data contracts
+//! select fields by these tags.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ const META_FILE: &str = "confluent/meta.proto";
 type Tagged = (String, bool, Vec<String>);
 
 impl Schema {
-    /// Every message and field with its tags. Empty for the other formats.
+    /// Lists every message and field with its tags. The list is empty for Avro and JSON Schema.
     pub fn protobuf_tags(&self) -> Vec<Tagged> {
         let Parsed::Protobuf(schema) = &self.0 else {
             return Vec::new();
@@ -86,7 +86,7 @@ fn is_meta(setting: &Setting, is_field: bool) -> bool {
     declaration.is_some_and(|extension| extension.full_name[1..] == *option_name(is_field))
 }
 
-/// The entries of the option, which can be written in several parts.
+/// Returns the merged entries of the meta option, which can be written in several parts.
 fn meta_entries(options: &[Setting], is_field: bool) -> Vec<(String, Value)> {
     let parts = options.iter().filter(|setting| is_meta(setting, is_field));
     let merged = normalize::resolved_options(parts.cloned().collect()).pop();

@@ -7,7 +7,7 @@ use prost::Message as _;
 use super::descriptor;
 use crate::{Format, Import, Schema};
 
-/// What `protoc` makes of [`ORDER`].
+/// The descriptor that `protoc` compiles from [`ORDER`].
 const ORDER_DESCRIPTOR: &str = "\
     CgtvcmRlci5wcm90bxIEc2hvcBofZ29vZ2xlL3Byb3RvYnVmL3RpbWVzdGFtcC5wcm90bxoUY29uZmx1ZW50L21ldGEu\
     cHJvdG8izwIKBU9yZGVyEh4KBG1haWwYAiABKAlCChgBgkQFGgNQSUlSBG1haWwSLQoGYnlfc2t1GAEgAygLMhYuc2hv\
@@ -33,7 +33,7 @@ const ORDER: &str = r#"
     enum Kind { CASH = 0; GIFT = -1; }
 "#;
 
-/// [`ORDER_DESCRIPTOR`] as `protoc` makes it if the nested message stands before the map.
+/// Returns [`ORDER_DESCRIPTOR`] as `protoc` would compile it if the nested message came before the map.
 fn entry_last() -> String {
     let mut file = descriptor::File::decode(&*STANDARD.decode(ORDER_DESCRIPTOR).unwrap()).unwrap();
     file.messages[0].messages.reverse();
@@ -351,7 +351,7 @@ fn damaged_input_is_refused_or_gives_text_that_parses_again() {
     assert!(accepted > 100);
 }
 
-/// A test's thread has the 2 MiB of stack that a node's threads have.
+/// A test thread has a 2 MiB stack, the same as a node's threads.
 #[test]
 fn the_deepest_schema_that_is_accepted_fits_the_stack() {
     let option = format!("option (a) = {}1{};", "{a:".repeat(63), "}".repeat(63));
@@ -393,7 +393,7 @@ fn tags_are_replaced_and_the_rest_of_the_option_stays() {
     assert_eq!(schema(&text).protobuf_tags(), after);
 }
 
-/// The descriptor of a text, changed.
+/// Returns the descriptor of `text` after applying `change` to it.
 fn descriptor_of(text: &str, change: impl FnOnce(&mut descriptor::File)) -> String {
     let bytes = STANDARD.decode(schema(text).serialized().unwrap()).unwrap();
     let mut file = descriptor::File::decode(&*bytes).unwrap();
@@ -409,7 +409,7 @@ fn a_descriptor_whose_messages_have_other_indexes_is_another_schema() {
         "optional group Label = 1 {}",
     ] {
         let text = format!("message Order {{ {field} {nested} }}");
-        // `protoc` lists the message of a map or a group where its field stands.
+        // `protoc` lists the message of a map or a group at the position of its field.
         let compiled = schema(&descriptor_of(&text, |file| {
             file.messages[0].messages.rotate_right(1)
         }));

@@ -1,8 +1,8 @@
 //! Reads the text of a `.proto` file.
 //!
-//! `protox-parse` checks the grammar, limits the nesting of messages to that of `protoc`, and
-//! returns a descriptor with source positions. What the canonical text must keep as it was written
-//! (options, strings, labels, `reserved` statements) is read at those positions.
+//! `protox-parse` checks the grammar, limits the nesting of messages as `protoc` does, and returns a descriptor with
+//! source positions. The parts that the canonical text must keep as written (options, strings, labels, `reserved`
+//! statements) are then read from the source at those positions.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,8 @@ use crate::Invalid;
 const NO_EDITIONS: &str = "Protobuf editions are not supported as text: send the FileDescriptorProto in base64, or use proto2 or proto3";
 
 pub(super) fn parse(source: &str) -> Result<File, Invalid> {
-    // In a file with other line ends, a stray CR is part of its comment, as it is to protoc.
+    // CR counts as a line end only if most lines end with it. Otherwise a stray CR stays part of its comment, as in
+    // `protoc`.
     if source.matches('\r').count() > 2 * source.matches('\n').count() {
         return parse(&source.replace("\r\n", "\n").replace('\r', "\n"));
     }
@@ -46,12 +47,12 @@ pub(super) fn parse(source: &str) -> Result<File, Invalid> {
     reader.file(&file)
 }
 
-/// Returns the text for `protox-parse`, with every token at its original offset.
+/// Returns a masked copy of the source for `protox-parse`, with every token at its original offset.
 ///
-/// Comments and the contents of strings are blanked: its lexer recurses on text outside ASCII and
-/// refuses `/*` in a comment. It copies an extendee for each field and the options of an
-/// `extensions` statement for each range, so names are limited and those options are dropped.
-/// It also refuses names after the numbers of a `reserved` statement, which Karapace writes.
+/// Comments and the contents of strings are blanked, because the lexer of `protox-parse` recurses on non-ASCII text and
+/// rejects `/*` in a comment. Its parser copies the extendee for each field and the options of an `extensions`
+/// statement for each range, so names are limited in length and those options are dropped. Names after the numbers of a
+/// `reserved` statement, which Karapace writes, are blanked because the parser rejects them.
 fn mask(source: &str) -> Result<String, Invalid> {
     let blank = |byte| if byte == b'\n' { b'\n' } else { b' ' };
     let mut masked: Vec<u8> = source.bytes().map(blank).collect();
@@ -94,7 +95,8 @@ fn mask(source: &str) -> Result<String, Invalid> {
                 is_in_reserved_numbers |= is_number && previous == Token::Word("reserved");
             }
         }
-        // The allowance is for a label in front of a name that starts with a dot.
+        // The extra bytes allow for a label before a name that starts with a dot, because the two are counted as one
+        // name.
         if name_bytes > NAME_BYTES_MAX + "repeated".len() {
             return Err(tokens.error(&format!("a name has more than {NAME_BYTES_MAX} bytes")));
         }
@@ -102,8 +104,8 @@ fn mask(source: &str) -> Result<String, Invalid> {
     }
 }
 
-/// A path is the field numbers and indexes that lead to an element of the descriptor, as
-/// `descriptor.proto` defines them for `SourceCodeInfo`.
+/// Builds a `File` from the descriptor and the source. A path is the list of field numbers and indexes that leads to an
+/// element of the descriptor, as `descriptor.proto` defines it for `SourceCodeInfo`.
 struct Reader<'a> {
     source: &'a str,
     line_starts: Vec<usize>,
@@ -111,7 +113,7 @@ struct Reader<'a> {
     locations: Vec<&'a Location>,
 }
 
-/// The messages of one scope by name, with their indexes. Maps and groups remove their own.
+/// The messages of one scope by name, with their indexes. Map and group fields remove their messages from it.
 struct Nested<'a> {
     path: Vec<i32>,
     by_name: BTreeMap<&'a str, (i32, &'a DescriptorProto)>,
@@ -381,7 +383,7 @@ fn reserved_statement(mut tokens: Tokens, max: i32) -> Result<Vec<Reserved>, Inv
     Ok(items)
 }
 
-/// `010` is ten, as in Confluent's registry, although `protoc` reads it as octal.
+/// Reads an integer. `010` is ten, as in Confluent's registry, although `protoc` reads it as octal.
 fn number(tokens: &mut Tokens) -> Result<i32, Invalid> {
     let sign = if tokens.take('-')? { -1 } else { 1 };
     let word = tokens.word()?.to_ascii_lowercase();

@@ -8,7 +8,7 @@ use crate::Invalid;
 pub(super) enum Token<'a> {
     /// An identifier or a number, with any dots in it.
     Word(&'a str),
-    /// What is between the quotes, with its escapes.
+    /// The text between the quotes, with its escapes unprocessed.
     String(&'a str),
     Symbol(char),
     End,
@@ -87,7 +87,7 @@ impl<'a> Tokens<'a> {
         Ok((token, self.offset - length..self.offset))
     }
 
-    /// Names the line and the column, and quotes the text around them.
+    /// Builds an error that names the current line and column and quotes the surrounding text.
     pub(super) fn error(&self, cause: &str) -> Invalid {
         let before = self.source.get(..self.offset).unwrap_or(self.source);
         let line = before.matches('\n').count() + 1;
@@ -145,7 +145,7 @@ fn word_length(text: &str) -> usize {
     (0..bytes.len()).take_while(|&i| continues(i)).count()
 }
 
-/// Replaces the escapes of a string literal; `None` if one is invalid.
+/// Replaces the escapes of a string literal. Returns `None` if an escape is invalid.
 pub(super) fn unescape(mut text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     while let Some((plain, escape)) = text.split_once('\\') {

@@ -4,7 +4,7 @@ use super::{record, schema};
 use crate::avro::binary::{begin_block, write_bytes, write_count, write_long};
 use crate::avro::model::{Id, Kind, Logical, Types};
 
-/// Types that are easy to mistake for each other in a union, by the name of their branch.
+/// Types that are easy to mistake for each other in a union, grouped by the name of their union branch.
 const SCALARS: &[&[&str]] = &[
     &["'null'"],
     &["'boolean'"],
@@ -48,7 +48,7 @@ const WORDS: &[&str] = &[
     "é\"\n",
 ];
 
-/// SplitMix64, so that a failure repeats.
+/// A SplitMix64 random number generator, so that a failure is reproducible.
 struct Generator(u64);
 
 impl Generator {
@@ -106,7 +106,8 @@ impl Generator {
         (0..length).map(|_| self.next() as u8).collect()
     }
 
-    /// The first byte is no padding, so encoding gives the same bytes.
+    /// Returns the unscaled bytes of a decimal. The first byte is never sign padding, so re-encoding gives the same
+    /// bytes.
     fn digits(&mut self) -> Vec<u8> {
         let length = self.below(20);
         [vec![1 + self.below(254) as u8], self.bytes(length)].concat()

@@ -193,7 +193,7 @@ fn depth_and_the_cost_of_names_are_limited() {
     assert_refused(parse(&arrays(65)), "nested too deeply");
     assert_refused(parse(&arrays(5000)), "nested too deeply");
 
-    // The text is flat, but each record would be printed within the one before it.
+    // The text is flat, but printing it would nest each record inside the previous one.
     let link = |n: usize| {
         record(
             &format!("T{n}"),

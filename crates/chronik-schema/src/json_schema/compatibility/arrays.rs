@@ -52,7 +52,7 @@ impl Comparison<'_> {
         self.unlisted(keyword, rules, reader_rest, writer_rest)
     }
 
-    /// Whether the reader's `contains` keeps all items from `unevaluatedItems` that the writer's does.
+    /// Whether the reader's `contains` exempts from `unevaluatedItems` every item that the writer's `contains` exempts.
     fn exempts_as_much(&mut self, reader: &Arrays, writer: &Arrays) -> Result<bool, Invalid> {
         let length = |of: &Arrays| of.tuple.as_ref().map_or(0, Vec::len);
         let is_alike = rest(reader) == reader.unevaluated && length(reader) <= length(writer);

@@ -1,6 +1,6 @@
 //! The rules for `allOf`, `anyOf` and `oneOf`, and for a change of type.
 //!
-//! Each branch of the shorter list needs a compatible branch of its own in the other, in any order.
+//! Each branch of the shorter list must be matched with a distinct compatible branch of the other list, in any order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -13,7 +13,8 @@ use crate::json_schema::model::{Combinator, Graph, Id, Shape};
 type Combined<'a> = (Combinator, &'a [Id]);
 
 impl Comparison<'_> {
-    /// At most one of the nodes is combined. One of its branches can stand for it.
+    /// Compares two nodes of different kinds, of which at most one is a combination. One branch of the combination can
+    /// be compared in its place.
     pub(super) fn different_kinds(&mut self, reader: Id, writer: Id) -> Result<(), Invalid> {
         let candidates: Vec<_> = match (self.reader.shape(reader), self.writer.shape(writer)) {
             (Shape::Combined(kind, branches), _) if branches.len() == 1 || !kind.needs_all() => {
@@ -94,7 +95,7 @@ impl Comparison<'_> {
                 describe(self.writer, written)
             );
             self.broken("COMBINED_TYPE_SUBSCHEMAS_CHANGED", path.clone(), message);
-            // The findings of the likeliest counterpart say what has changed.
+            // Report the findings against the most likely counterpart, because they show what has changed.
             self.budget.spend_many(readers.len())?;
             let mut candidates = std::iter::once(guesses[left]).chain(0..readers.len());
             let is_free = |right: &usize| *right < readers.len() && !taken.contains(right);
@@ -108,8 +109,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// The likeliest partner of each of the writer's branches: the one with its label, or else the
-    /// one after the previous partner.
+    /// Guesses the reader's branch that matches each of the writer's branches: the branch with the same label, or else
+    /// the branch after the previous guess.
     fn guesses(&self, readers: &[Id], writers: &[Id]) -> Vec<usize> {
         fn label<'a>(graph: &'a Graph, id: &Id) -> Option<&'a str> {
             graph.nodes[*id].label.as_deref()

@@ -5,7 +5,7 @@ use crate::Invalid;
 use crate::json_schema::model::Id;
 
 impl Comparison<'_> {
-    /// The branches can be compared only under the same condition.
+    /// The `then` and `else` branches can be compared only if both schemas have the same condition.
     pub(super) fn conditions(
         &mut self,
         reader: [Option<Id>; 3],
@@ -20,7 +20,7 @@ impl Comparison<'_> {
             }
             return Ok(());
         };
-        // No value may newly get the reader's `then`, or its `else`.
+        // A value must not reach the reader's `then` or `else` unless it reaches the same branch of the writer.
         let gains_then = then.is_some() && !self.is_within(reads, writes)?;
         if gains_then || (otherwise.is_some() && !self.accepts(reads, writes)?) {
             let message = "the reader's 'if' sends values to a branch that the writer's does not";

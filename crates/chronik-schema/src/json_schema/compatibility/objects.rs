@@ -160,7 +160,8 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// What applies to a name that is not in `properties`. An object with patterns is never open.
+    /// Returns the constraint on a property that is not listed in `properties`. An object with patterns is never
+    /// treated as open.
     fn cover(
         &mut self,
         graph: &Graph,

@@ -1,4 +1,4 @@
-//! The rules for `patternProperties`. Two patterns are the same only if their texts are.
+//! The rules for `patternProperties`. Two patterns count as the same only if their texts are equal.
 
 use super::objects::rest;
 use super::{Comparison, PATTERNS_MAX, Policy, STEP_BYTES, Unlisted, accepts_anything};
@@ -30,7 +30,7 @@ impl<'a> Comparison<'a> {
             .filter(|it| find(reader, &it.0).is_none())
         {
             let is_covered = match rest(self.reader, reader) {
-                // That pattern is compared with all of the writer's above.
+                // The reader's match-all pattern was compared with all of the writer's patterns above.
                 _ if reader.patterns.iter().any(|it| MATCH_ALL.contains(&&*it.0)) => true,
                 Unlisted::Allowed => true,
                 Unlisted::Forbidden => self.policy == Policy::Lenient,
@@ -47,7 +47,8 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// The reader's schema must accept all that the writer may have under a name that matches.
+    /// Checks a pattern that only the reader has. Its schema must accept every value that the writer allows under a
+    /// matching name.
     fn added_pattern(
         &mut self,
         text: &'a str,

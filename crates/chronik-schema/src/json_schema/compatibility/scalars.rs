@@ -8,7 +8,7 @@ use super::Comparison;
 use crate::json_schema::model::{Bound, Numbers, Range, Strings, Values};
 use crate::json_schema::text::{excerpt, quote};
 
-/// The keyword of a limit, and the rules for adding it and for making it stricter.
+/// A limit's keyword, the rule that adding the limit breaks, and the rule that tightening it breaks.
 pub(super) type Limit = (&'static str, &'static str, &'static str);
 
 const LENGTH: [Limit; 2] = [
@@ -174,7 +174,7 @@ impl Comparison<'_> {
     }
 }
 
-/// Exact for integers, which doubles are not from 2^53 on.
+/// Compares two bounds. Integers are compared exactly, because doubles lose precision from 2^53 on.
 fn order(one: &Bound, other: &Bound) -> Option<Ordering> {
     match (one.text.parse::<i128>(), other.text.parse::<i128>()) {
         (Ok(one), Ok(other)) => Some(one.cmp(&other)),

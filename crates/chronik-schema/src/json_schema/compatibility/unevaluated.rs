@@ -1,7 +1,8 @@
 //! The rules for `unevaluatedProperties` and `unevaluatedItems` beside `allOf`, `$ref` and the like.
 //!
-//! The other rules read these keywords as `additionalProperties` and `additionalItems`, but they also leave
-//! out what the subschemas for the same value list. So those must keep listing it.
+//! The other rules treat these keywords as `additionalProperties` and `additionalItems`. But these keywords also skip
+//! the properties and items that are listed by subschemas for the same value, so the reader's subschemas must keep
+//! listing them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +28,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// What must hold of a value for a subschema to evaluate it.
+/// A condition that a value must meet for a subschema to evaluate it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Guard<'a> {
     Matches(Id),
@@ -35,14 +36,14 @@ enum Guard<'a> {
     Has(&'a str),
 }
 
-/// The guards of subschemas are followed to this depth.
+/// The maximum number of nested guards that are followed.
 const GUARDS_MAX: usize = 12;
 
-/// What a subschema evaluates, each place with its schemas.
+/// The properties and items that a subschema evaluates, each with the schemas that apply to it.
 #[derive(Default)]
 struct Evaluated<'a> {
     own: BTreeMap<Evaluator<'a>, Vec<Id>>,
-    /// By the subschemas for the same value.
+    /// The properties and items that are evaluated by nested subschemas for the same value, with their guards.
     below: BTreeMap<Evaluator<'a>, Vec<(Id, Vec<Guard<'a>>)>>,
 }
 
@@ -61,7 +62,8 @@ impl<'a> Comparison<'a> {
                 if !in_writer[kind] || writes.own.contains_key(&place) {
                     continue;
                 }
-                // The writer seemed closed to the other rules, so they have not compared what the reader adds.
+                // The other rules treated the writer as closed, so they did not compare the properties or items that
+                // the reader adds.
                 self.budget.spend_many(reads.own.len() / 16)?;
                 for (added, schemas) in &reads.own {
                     if !writes.own.contains_key(added) && self.may_overlap(*added, place)? {
@@ -87,7 +89,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Whether the reader evaluates a place of every value for which the writer's guards hold.
+    /// Whether the reader evaluates this property or item in every value that meets the writer's guards.
     fn evaluates(
         &mut self,
         reads: &Evaluated<'a>,
@@ -148,7 +150,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// The nodes for the keywords of one subschema.
+/// Returns the nodes that represent the keywords of one subschema.
 fn parts(graph: &Graph, id: Id) -> Vec<Id> {
     let of = |id: Id| match &graph.nodes[id].shape {
         Shape::Combined(Combinator::Keywords | Combinator::Types, parts) => parts.clone(),
@@ -157,7 +159,8 @@ fn parts(graph: &Graph, id: Id) -> Vec<Id> {
     of(graph.target(id)).into_iter().flat_map(of).collect()
 }
 
-/// Whether a subschema constrains unevaluated properties, and unevaluated items.
+/// Returns two flags: whether a subschema constrains unevaluated properties, and whether it constrains unevaluated
+/// items.
 fn keywords(graph: &Graph, id: Id) -> [bool; 2] {
     let constrains =
         |schema: Option<Id>| schema.is_some_and(|it| !accepts_anything(graph.shape(it)));
@@ -205,7 +208,8 @@ impl<'a> Evaluated<'a> {
     }
 }
 
-/// What one node evaluates. The `unevaluated` keywords count only below the subschema that is compared.
+/// Lists the properties and items that one node evaluates. The `unevaluated` keywords count only in nested subschemas,
+/// not in the subschema being compared.
 fn places(shape: &Shape, is_own: bool) -> Vec<(Evaluator<'_>, Id)> {
     let mut places = Vec::new();
     match shape {
@@ -249,7 +253,7 @@ fn places(shape: &Shape, is_own: bool) -> Vec<(Evaluator<'_>, Id)> {
     places
 }
 
-/// The subschemas of a node for the same value, each with its guard.
+/// Returns the subschemas that apply to the same value as this node, each with its guard.
 fn in_place(shape: &Shape) -> Vec<(Id, Option<Guard<'_>>)> {
     match shape {
         Shape::Object(objects) => objects

@@ -1,7 +1,7 @@
 //! Shrinks the alphabet of a pattern to one byte per character.
 //!
-//! Over UTF-8, `\p{L}` alone takes 40 KiB, and a counted repetition copies it. A pattern tells few kinds of
-//! characters apart, so each kind outside ASCII gets one of the bytes from 128 on.
+//! Over UTF-8, `\p{L}` alone compiles to 40 KiB, and a counted repetition copies it. A pattern distinguishes only a few
+//! kinds of characters, so each non-ASCII kind is mapped to one byte from 128 up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,11 +22,11 @@ pub(super) struct Alphabet {
 type Ranges = Vec<(u32, u32)>;
 
 impl Alphabet {
-    /// `None` if the pattern tells more than 128 kinds apart.
+    /// Returns `None` if the pattern distinguishes more than 128 kinds of characters.
     pub(super) fn of(hir: &Hir) -> Option<Self> {
         let mut sets = BTreeSet::new();
         collect(hir, &mut sets);
-        // At each code point, the sets that begin or end there, as bits.
+        // Maps each code point to a bit mask of the sets that have a range beginning or ending there.
         let mut changes = BTreeMap::from([(ASCII_END, 0_u128)]);
         for (bit, set) in (0..).zip(sets) {
             for point in set.into_iter().flat_map(|(first, last)| [first, last + 1]) {
@@ -58,7 +58,7 @@ impl Alphabet {
         text.chars().map(byte).collect()
     }
 
-    /// The pattern that matches the encoded texts. Recurses no deeper than the parser's limit.
+    /// Rewrites a pattern so that it matches the output of `encode`. The parser's nesting limit bounds the recursion.
     pub(super) fn rewrite(&self, hir: &Hir) -> Hir {
         let all = |parts: &[Hir]| parts.iter().map(|part| self.rewrite(part)).collect();
         match hir.kind() {
@@ -89,7 +89,7 @@ impl Alphabet {
     }
 }
 
-/// Adds what each class and each literal character has outside ASCII.
+/// Adds the non-ASCII ranges of each character class and each literal character to `sets`.
 fn collect(hir: &Hir, sets: &mut BTreeSet<Ranges>) {
     match hir.kind() {
         HirKind::Literal(text) => {

@@ -1,6 +1,7 @@
 //! A bound on the states of a pattern that are live at one position of the text.
 //!
-//! `^(.|\n){1,5000}$` has thousands of states. But it begins at one position, and each repetition reads one
+//! `^(.|
+//! ){1,5000}$` has thousands of states. But a match can start at only one position, and each repetition reads one
 //! character, so only one repetition is live at a time.
 
 use regex_syntax::hir::{Hir, HirKind, Look};
@@ -12,11 +13,12 @@ pub(super) fn live_states(hir: &Hir) -> usize {
 
 struct Measure {
     live: usize,
-    /// The number of characters, if every match has the same.
+    /// The number of characters in a match, if all matches have the same length.
     width: Option<usize>,
 }
 
-/// `is_aligned`: the engine enters the expression at only one position. The parser limits the depth.
+/// Measures an expression. `is_aligned` means that the engine enters it at only one position of the text. The parser's
+/// nesting limit bounds the recursion.
 fn measure(hir: &Hir, is_aligned: bool) -> Measure {
     let fixed = |live, width| Measure {
         live,
@@ -46,7 +48,8 @@ fn measure(hir: &Hir, is_aligned: bool) -> Measure {
             all.unwrap_or_else(|| fixed(1, 0))
         }
         HirKind::Repetition(repetition) => {
-            // Unaligned, because the body may be entered again. That keeps this pass linear.
+            // The body is measured as unaligned, because it may be entered again. Measuring it only once keeps this
+            // pass linear.
             let body = measure(&repetition.sub, false);
             let copies = repetition.max.unwrap_or(repetition.min).max(1) as usize;
             let live_copies = match is_aligned && body.width.is_some_and(|width| width > 0) {

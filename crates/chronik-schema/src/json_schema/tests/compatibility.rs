@@ -1,5 +1,5 @@
-//! The compatibility rules. A row holds two schemas, the rules that the second breaks as the reader of
-//! the first, and those that the first breaks as the reader of the second.
+//! Tests of the compatibility rules. A table row holds an old schema, a new schema, the rules broken when the new one
+//! reads the old one, and the rules broken when the old one reads the new one.
 
 use super::{chain, parse_with, rows, schema};
 

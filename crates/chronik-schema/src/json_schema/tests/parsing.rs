@@ -1,4 +1,4 @@
-//! Which texts are schemas, how they are stored, and where their references lead.
+//! Tests of which texts are valid schemas, how they are stored, and how their references resolve.
 
 use super::{chain, json, parse_with, rows, schema};
 

@@ -1,8 +1,8 @@
-//! A change that counts as compatible makes no value invalid, for generated schemas of every draft.
+//! Checks on generated schemas of every draft that a change reported as compatible makes no value invalid.
 //!
-//! The generator leaves out what Confluent's rules excuse (`docs/schema-formats.md`): it writes no `default`,
-//! gives every keyword its `type`, and closes or constrains an object with patterns. Overlapping branches of
-//! the reader's `oneOf` are excused by validating it as an `anyOf`.
+//! The generator avoids the unsound changes that Confluent's rules allow (`docs/schema-formats.md`): it writes no
+//! `default`, gives every keyword its `type`, and closes or constrains any object with patterns. The rules also allow
+//! overlapping branches in the reader's `oneOf`, so the test validates it as an `anyOf`.
 
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -37,7 +37,8 @@ impl Generator {
         items[self.below(items.len())]
     }
 
-    /// `is_positive` says that no keyword above counts the values that the schema refuses.
+    /// Generates a schema. `is_positive` is false below a keyword such as `not`, `if` or `contains`, where rejecting a
+    /// value can make the whole payload valid.
     fn schema(&mut self, depth: usize, is_positive: bool, kind: Option<&str>) -> Value {
         match self.below(10) {
             0 if kind.is_none() => return json!({}),

@@ -1,11 +1,11 @@
-//! What is wrong with a record, and in which field. The path grows as the error is passed up, so a
-//! valid record pays nothing for it.
+//! An error in a record, with the path of the affected field. The path is built while the error propagates, so it costs
+//! nothing for a valid record.
 
 use super::NESTING_MAX;
 use crate::Invalid;
 use crate::json::Json;
 
-/// How many steps of a path an error shows, from the inner end.
+/// The maximum number of path steps that an error shows. The innermost steps are kept.
 const STEPS_SHOWN_MAX: usize = 12;
 
 pub(super) struct Fault(Box<Details>);

@@ -57,7 +57,7 @@ impl Reader<'_> {
         Ok(out)
     }
 
-    /// The fields that have a value, by number.
+    /// Returns the fields that the JSON gives a value, keyed by field number.
     fn given_fields<'m, 'j>(
         &self,
         message: &'m Message,
@@ -92,7 +92,7 @@ impl Reader<'_> {
         }
     }
 
-    /// For any other field, `null` means that it is not set.
+    /// Whether JSON `null` is a real value of this field. For other fields, `null` means that the field is not set.
     fn can_hold_null(&self, field: &Field) -> bool {
         match (field.shape, field.kind) {
             (Shape::List { .. }, _) | (_, Kind::Scalar(_) | Kind::Group(_)) => false,

@@ -1,5 +1,5 @@
-//! The tables that records are read and written with: every message that the file's messages can
-//! contain, with its fields by number and by name.
+//! The lookup tables for reading and writing records: every message that the file's messages can contain, with its
+//! fields by number and by name.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(crate) struct Layout {
 pub(super) struct Message {
     pub name: String,
     pub form: Form,
-    /// In the order in which the schema is printed, with extensions last.
+    /// The fields in the order in which the schema is printed, with extensions last.
     pub fields: Vec<Field>,
     /// Each field's number and its index in `fields`, sorted.
     by_number: Vec<(u32, usize)>,
@@ -55,7 +55,7 @@ impl Message {
 }
 
 pub(super) struct Field {
-    /// `[full.name]` for an extension.
+    /// The field's name, or `[full.name]` for an extension.
     pub name: String,
     pub number: u32,
     pub kind: Kind,
@@ -67,7 +67,7 @@ pub(super) enum Kind {
     Scalar(Scalar),
     /// An index into [`Layout::enums`].
     Enum(usize),
-    /// An index into [`Layout::messages`], as for a group.
+    /// An index into [`Layout::messages`]. `Group` holds the same kind of index.
     Message(usize),
     Group(usize),
 }
@@ -94,22 +94,22 @@ impl Kind {
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Shape {
-    /// A proto3 field whose default cannot be told from its absence.
+    /// A proto3 field whose default value is indistinguishable from its absence.
     Implicit,
     Optional,
     Required,
-    /// With the index of the oneof in its message.
+    /// A member of the oneof that has this index in the message.
     InOneof(usize),
     List {
         is_packed: bool,
     },
-    /// With the index of the entry's message, whose fields are the key and the value.
+    /// A map. Holds the index of the entry message, whose fields are the key and the value.
     Map(usize),
 }
 
 pub(super) struct Enum {
     pub name: String,
-    /// The first name of each number.
+    /// The first declared name of each number.
     pub names: BTreeMap<i32, String>,
     pub numbers: BTreeMap<String, i32>,
     /// Whether it is `google.protobuf.NullValue`, which is `null` in JSON.
@@ -117,7 +117,7 @@ pub(super) struct Enum {
 }
 
 impl Layout {
-    /// Takes linked files.
+    /// Builds the layout. The files must already be linked.
     pub(crate) fn new(file: &File, imports: &[(String, File)]) -> Result<Self, Invalid> {
         let mut builder = Builder::default();
         builder.declare_file(file);
@@ -140,7 +140,7 @@ impl Layout {
         Some(&self.messages.get(position)?.name)
     }
 
-    /// Names a field's type in an error.
+    /// Returns the name of a field's type, for an error message.
     pub(super) fn type_name(&self, kind: Kind) -> String {
         match kind {
             Kind::Scalar(scalar) => print::type_text(&Type::Scalar(scalar)),
@@ -153,7 +153,7 @@ impl Layout {
 /// A declaration, and whether its file is proto3.
 type Declared<'a, T> = (&'a T, bool);
 
-/// Its maps are by full name with the leading dot. The first declaration of a name wins.
+/// Builds a `Layout`. Its maps are keyed by full name with the leading dot. The first declaration of a name wins.
 #[derive(Default)]
 struct Builder<'a> {
     layout: Layout,
@@ -199,7 +199,8 @@ impl<'a> Builder<'a> {
         self.declare_types(&message.full_name, &message.types, is_proto3);
     }
 
-    /// Works from a list, so that a long chain of messages needs no stack.
+    /// Adds the named messages and all messages that they can contain. It uses a work list, so that a long chain of
+    /// messages needs no recursion.
     fn add_with_contents(&mut self, names: Vec<&str>) -> Result<(), Invalid> {
         for name in names {
             self.message_position(name)?;
@@ -268,7 +269,7 @@ impl<'a> Builder<'a> {
             if !matches!(field.shape, Shape::List { .. } | Shape::Map(_)) {
                 field.shape = Shape::Optional;
             }
-            // An extension is shown only where a record has it.
+            // An extension is not defaulted, so that it appears in the JSON only if the record contains it.
             let defaulted = message.defaulted.len();
             message.add(Field { name, ..field });
             message.defaulted.truncate(defaulted);
@@ -296,7 +297,8 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// A schema that came as a descriptor spells a map as a list of entry messages.
+    /// Returns the key and value types of a map field. A schema that came as a descriptor represents a map as a
+    /// repeated entry message.
     fn map_types(&self, field: &'a model::Field) -> Option<(&'a Type, &'a Type)> {
         match &field.ty {
             Type::Map(key, value) => Some((key, value)),
@@ -358,7 +360,8 @@ fn json_name(field: &model::Field) -> String {
     }
 }
 
-/// Linking has found every type, but the entry of a map in a reference is not kept as a message.
+/// The error for a missing type. Linking has found every type, but this can still happen because the map entries of a
+/// reference are not kept as messages.
 fn undefined(name: &str) -> Invalid {
     let name = &name[1..];
     Invalid::new(format!("'{name}' cannot be the type of a record or field"))

@@ -17,12 +17,12 @@ use super::fault::Fault;
 pub(super) enum Raw<'a> {
     /// A varint, or the bits of a fixed-size number.
     Number(u64),
-    /// What follows a length, or the fields of a group.
+    /// The bytes of a length-delimited value, or the fields of a group.
     Bytes(&'a [u8]),
 }
 
 impl<'a> Raw<'a> {
-    /// Reads as the default of every type.
+    /// A value that decodes to the default of every type.
     pub(super) const DEFAULT: Self = Self::Number(0);
 
     pub(super) fn is_default(self) -> bool {
@@ -44,7 +44,8 @@ impl<'a> Raw<'a> {
     }
 }
 
-/// Returns `None` at the end of a message, or of the group with the number `group`.
+/// Reads the next field key. Returns `None` at the end of the message, or at the end of the group with the number
+/// `group`.
 pub(super) fn key(input: &mut &[u8], group: Option<u32>) -> Result<Option<(u32, WireType)>, Fault> {
     if input.is_empty() {
         return group.map_or(Ok(None), |_| Err(Fault::new("a group has no end")));

@@ -1,4 +1,4 @@
-//! Numbers, booleans, strings, bytes and enums between the wire and JSON.
+//! Converts numbers, booleans, strings, bytes and enums between the wire format and JSON.
 
 use std::fmt::{Debug, Write};
 use std::str::FromStr;
@@ -52,7 +52,7 @@ pub(super) fn write_enum(out: &mut String, enumeration: &Enum, value: Raw) {
     }
 }
 
-/// The bytes of the result are in `json` or in `buffer`.
+/// Converts JSON to a wire value. The result borrows its bytes from `json` or from `buffer`.
 pub(super) fn read<'a>(
     scalar: Scalar,
     json: &'a Json,
@@ -102,7 +102,7 @@ pub(super) fn read_enum(enumeration: &Enum, json: &Json) -> Result<Raw<'static>,
     Ok(Raw::Number(i64::from(number) as u64))
 }
 
-/// Protobuf's own JSON puts numbers in quotes too.
+/// Returns the text of a number. Strings are accepted, because Protobuf's own JSON format also quotes numbers.
 pub(super) fn number_text(json: &Json) -> Option<&str> {
     match json {
         Json::Number(text) | Json::String(text) => Some(text),

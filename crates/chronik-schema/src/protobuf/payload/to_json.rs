@@ -15,7 +15,7 @@ use super::well_known::{self, Form};
 use super::{scalar, validate};
 use crate::limits::decoded_bytes_max;
 
-/// The second result names the first field that is left out.
+/// Returns the JSON, and a description of the first unknown field if one was left out.
 pub(super) fn write(
     layout: &Layout,
     message: usize,
@@ -158,7 +158,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// `None` unless the schema knows the type and the bytes are a valid message of it.
+    /// Returns the type URL and the layout position of the message in an `Any`. Returns `None` if the schema lacks that
+    /// type or the bytes are not a valid message of it.
     fn content_of_any<'r>(
         &self,
         found: &[Occurrence<'r>],
@@ -185,7 +186,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Comes before every item and member, so it also enforces the limit on the text.
+    /// Writes a comma if one is needed. It is called before every item and member, so it also enforces the size limit
+    /// of the JSON.
     fn separate(&mut self) -> Result<(), Fault> {
         if self.out.len() > self.bytes_max {
             return Err(Fault::new(format!(
@@ -200,14 +202,14 @@ impl Writer<'_> {
     }
 }
 
-/// The known fields in the parts of one message, sorted by field and then as they were written.
+/// Collects the known fields from all parts of one message, sorted by field and then in wire order.
 fn occurrences<'a>(
     message: &Message,
     parts: &[Occurrence<'a>],
     unknown: &mut Option<String>,
 ) -> Result<Vec<Occurrence<'a>>, Fault> {
     let mut found = Vec::new();
-    // For each oneof, its current field and the place in `found` from which that field counts.
+    // For each oneof: the field that is currently set, and the index in `found` at which its occurrences start.
     let mut oneofs = BTreeMap::new();
     for (_, part) in parts {
         let mut input = part.bytes();

@@ -1,7 +1,7 @@
 //! Checks a message's bytes against its layout in one pass, without copying them.
 //!
-//! A field with an unknown number passes. A known number with another wire type does not, although
-//! Google's libraries skip it: it shows that the record was written with another schema.
+//! A field with an unknown number is accepted. A known number with the wrong wire type is rejected, although Google's
+//! libraries skip it, because it shows that the record was written with another schema.
 
 use prost_types::field_descriptor_proto::Type as Scalar;
 
@@ -25,7 +25,7 @@ pub(super) fn check(
 
 struct Validator<'a> {
     layout: &'a Layout,
-    /// For each required field of the open messages, whether it has occurred.
+    /// Whether each required field of the messages being validated has occurred so far.
     seen: Vec<bool>,
 }
 

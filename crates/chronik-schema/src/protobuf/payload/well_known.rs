@@ -1,6 +1,6 @@
 //! The built-in messages that JSON shows as something other than an object of their fields.
 //!
-//! A message whose fields have no such text, such as a date without a year, stays an object.
+//! A message whose field values cannot be written in that form, such as a date without a year, stays an object.
 
 use chronik_types::Decimal;
 use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, SecondsFormat, Timelike};
@@ -24,11 +24,11 @@ const NANOS_PER_SECOND: i64 = 1_000_000_000;
 pub(super) enum Form {
     #[default]
     Object,
-    /// The value of its only field.
+    /// Shown as the value of the message's only field.
     Wrapper,
-    /// `google.protobuf.Value`: the value of the field that is set.
+    /// `google.protobuf.Value`, shown as the value of the field that is set.
     Value,
-    /// The fields of the message in it, after `@type`.
+    /// `google.protobuf.Any`, shown as `@type` followed by the fields of the embedded message.
     Any,
     Text(Text),
 }
@@ -44,7 +44,8 @@ pub(super) enum Text {
 }
 
 impl Form {
-    /// A reference can define a message of a built-in name, which counts if it has the same fields.
+    /// Returns the JSON form of a message. A reference may redefine a built-in message, which keeps the built-in form
+    /// only if it has the same fields.
     pub(super) fn of(message: &Message) -> Self {
         let form = match message.full_name.as_str() {
             ".google.protobuf.Any" => Self::Any,
@@ -80,7 +81,7 @@ fn signature(message: &Message) -> impl Iterator<Item = (i32, &str, String, Opti
     })
 }
 
-/// The index of the field of `google.protobuf.Value` that holds such a value.
+/// Returns the index of the `google.protobuf.Value` field that holds this kind of JSON value.
 pub(super) fn field_of_value(json: &Json) -> usize {
     match json {
         Json::Null => 0,
@@ -92,7 +93,7 @@ pub(super) fn field_of_value(json: &Json) -> usize {
     }
 }
 
-/// The URL only names the message. It is never requested.
+/// Finds the message that a type URL names. The URL is never fetched.
 pub(super) fn type_of_any(layout: &Layout, url: &str) -> Option<usize> {
     layout.positions.get(url.rsplit_once('/')?.1).copied()
 }
@@ -123,7 +124,7 @@ impl Text {
         Some(format!("\"{text}\""))
     }
 
-    /// Returns the bytes of the message.
+    /// Parses the JSON form and returns the encoded message.
     pub(super) fn read(self, json: &Json) -> Result<Vec<u8>, Fault> {
         let bytes = number_text(json).and_then(|text| match self {
             Self::Timestamp => timestamp(text),
@@ -185,7 +186,7 @@ fn time_of_day(text: &str) -> Option<Vec<u8>> {
     Some(integers(&[hour, minute, second, nanos]))
 }
 
-/// Precision and scale are those of the number as it is written, as Confluent's serializers set them.
+/// Encodes a decimal. Precision and scale come from the number as it is written, as in Confluent's serializers.
 fn decimal(json: &Json) -> Option<Vec<u8>> {
     let (decimal, scale) = decimal::from_json(json)?;
     let (unscaled, precision) = (decimal.to_bytes(None)?, decimal.precision().max(1));
@@ -196,7 +197,7 @@ fn decimal(json: &Json) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// `None` where chrono has dropped digits or read a leap second.
+/// Returns `None` if chrono dropped fraction digits or read a leap second.
 fn exact_nanos(text: &str, nanos: u32) -> Option<i64> {
     let fraction = text.split_once('.').map_or("", |(_, rest)| rest);
     let digits = fraction.bytes().take_while(u8::is_ascii_digit);
@@ -204,7 +205,7 @@ fn exact_nanos(text: &str, nanos: u32) -> Option<i64> {
     Some(i64::from(nanos)).filter(|nanos| is_exact && *nanos < NANOS_PER_SECOND)
 }
 
-/// Reads a decimal number of seconds. Both results have its sign.
+/// Splits a decimal number of seconds into seconds and nanoseconds. Both parts have the sign of the number.
 fn seconds_and_nanos(text: &str) -> Option<(i64, i64)> {
     let (sign, digits) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -219,7 +220,7 @@ fn seconds_and_nanos(text: &str) -> Option<(i64, i64)> {
     Some((sign * seconds as i64, sign * nanos))
 }
 
-/// Encodes the fields from number 1 on, without those that are zero.
+/// Encodes the values as the fields 1, 2 and so on, omitting values that are zero.
 fn integers(fields: &[i64]) -> Vec<u8> {
     let mut out = Vec::new();
     for (number, &value) in (1..).zip(fields).filter(|(_, value)| **value != 0) {
