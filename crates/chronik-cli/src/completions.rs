@@ -21,7 +21,7 @@ pub(crate) fn run(args: &ArgMatches, mut root: Command) -> Outcome {
     let shell = *args
         .get_one::<Shell>("shell")
         .expect("clap requires the shell");
-    // The generator panics if its writer fails.
+    // The script goes to a buffer first, because the generator panics if its writer fails.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut root, "chronik", &mut script);
     let mut out = Output::new();

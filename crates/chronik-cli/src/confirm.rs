@@ -13,17 +13,17 @@ pub(crate) fn yes_flag() -> Arg {
     flag("yes", "Do not ask for confirmation")
 }
 
-/// Whether somebody can see a question and answer it, and has not passed `--yes`.
+/// Whether to prompt for confirmation: standard input and standard error are terminals, and `--yes` was not passed.
 pub(crate) fn asks(args: &ArgMatches) -> bool {
     can_answer(args) && io::stderr().is_terminal()
 }
 
-/// As [`asks`], wherever standard error goes.
+/// Like [`asks`], but standard error need not be a terminal.
 pub(crate) fn can_answer(args: &ArgMatches) -> bool {
     !args.get_flag("yes") && io::stdin().is_terminal()
 }
 
-/// Shows the plan, and returns if the operator accepts it. `verb` names the action in the prompt.
+/// Shows the plan, and fails unless the operator accepts it. `verb` names the action in the prompt.
 pub(crate) fn confirm(plan: &str, verb: &str) -> Outcome {
     note(plan);
     if !io::stdin().is_terminal() {

@@ -1,8 +1,9 @@
 //! Where a command connects, and how it encrypts and logs in.
 //!
-//! Settings come in layers, of which a later one overrides an earlier one: the default profile; the
-//! profile, client.properties and settings that variables name; and the same three from flags.
-//! The default profile applies only to its own brokers, so its credentials never go to another cluster.
+//! Settings come in layers, and a later layer overrides an earlier one. First comes the default profile. Then come the
+//! profile, the client.properties and the individual settings from environment variables, and then the same three from
+//! flags. The default profile applies only to its own brokers, so that its credentials are never sent to another
+//! cluster.
 
 pub(crate) mod advice;
 mod client_properties;
@@ -50,7 +51,8 @@ impl Target {
         Self::with_settings(layered(args)?, fallback)
     }
 
-    /// Another cluster than that of the connection options. No profile or variable applies to it.
+    /// Builds the target of a source cluster, which is separate from the cluster of the connection options. No profile
+    /// or environment variable applies to it.
     pub(crate) fn of_source(addresses: &str, properties: Option<&str>) -> Result<Self, Failure> {
         let read = |path| client_properties::read(path, true);
         let mut settings = properties.map(read).transpose()?.unwrap_or_default();
@@ -58,7 +60,7 @@ impl Target {
         Self::with_settings(settings, || Err(usage("--from names no broker")))
     }
 
-    /// The cluster of a profile, without flags and variables.
+    /// Builds the target from a profile alone, ignoring flags and environment variables.
     pub(crate) fn of_profile(profile: Settings) -> Result<Self, Failure> {
         Self::with_settings(with_properties(profile, false)?, || {
             Err(usage(
@@ -130,7 +132,8 @@ fn layered(args: &ArgMatches) -> Result<Settings, Failure> {
     layered_on(args, Profiles::load)
 }
 
-/// `profiles` is called only if a profile may apply, so that a damaged file stops no other command.
+/// Merges the layers. `profiles` is called only if a profile may apply, so that a damaged profiles file does not break
+/// commands that do not need it.
 fn layered_on(
     args: &ArgMatches,
     profiles: impl Fn() -> Result<Profiles, Failure>,
@@ -175,7 +178,7 @@ fn layered_on(
     Ok(default)
 }
 
-/// The settings on top of the client.properties that they name.
+/// Reads the client.properties that the settings name, if any, and overlays the settings on it.
 fn with_properties(settings: Settings, has_address: bool) -> Result<Settings, Failure> {
     let Some(path) = settings.get(COMMAND_CONFIG) else {
         return Ok(settings);

@@ -1,8 +1,8 @@
 //! `chronik consume TOPIC...`: prints the records between a start and an end.
 //!
-//! Without a start it waits for new records, as Kafka's own tool does; with one it stops at the end
-//! unless it follows. Keeps: exit 0 only if everything requested was printed: `--count` records, or
-//! all up to the end. Absent: order between partitions, except with `--last`.
+//! Without a start position, the command waits for new records, as Kafka's own tool does. With a start position, it
+//! stops at the end unless it follows the topic. Invariant: the exit code is 0 only if everything requested was
+//! printed: `--count` records, or all records up to the end. Absent: order between partitions, except with `--last`.
 
 mod last;
 mod member;
@@ -199,7 +199,7 @@ enum Position {
     BeforeEnd(i64),
 }
 
-/// `beginning` and `end` are kcat's words, `start` is rpk's.
+/// Also accepts `beginning` and `end`, as kcat does, and `start`, as rpk does.
 fn parse_offset(text: &str) -> Result<Position, String> {
     match (text, text.parse::<i64>()) {
         ("earliest" | "beginning" | "start", _) => Ok(Position::At(Start::Earliest)),
@@ -224,7 +224,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     cluster::run(consume(args, plan))
 }
 
-/// What is to be read.
+/// The range and the number of records to read.
 #[derive(Debug, PartialEq)]
 struct Plan {
     start: Start,
@@ -266,7 +266,7 @@ impl Plan {
         }
         let count = args.get_one("count").copied();
         let timeout = args.get_one("timeout").copied();
-        // Where there is nothing to read yet, stopping at the end would never read anything.
+        // Starting at the latest offset implies following, because stopping at the end would never read a record.
         let follows = args.get_flag("follow")
             || is_member
             || start == Start::Latest
@@ -350,7 +350,7 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
             Err(Failure::new(ExitCode::Failure, text))
         }
         Some(Ok(end)) => enough(&plan, printed, end),
-        // Following for a limited time is complete when the time is over.
+        // With `--timeout` and no other end, reaching the timeout is a success.
         None if plan.count.is_none() && plan.stop == Stop::Never => Ok(()),
         None => {
             let timeout = plan.timeout.unwrap_or_default();
@@ -364,7 +364,7 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
     }
 }
 
-/// After a signal, a member waits for a slow reader only for a limited time, or until a second signal.
+/// After a signal, a member waits for a slow reader of the output only for a limited time, or until a second signal.
 async fn give_up_on_output(signals: &Signals) -> Failure {
     let patience = async {
         signals.wait_for(1).await;
@@ -390,7 +390,8 @@ fn enough(plan: &Plan, printed: u64, limit: &str) -> Outcome {
     }
 }
 
-/// Returns what ended the reading, for the message about too few records. The caller closes `member`.
+/// Reads and prints the records. Returns a phrase that says why reading ended, for the message about too few records.
+/// The caller closes `member`.
 async fn read(
     args: &ArgMatches,
     plan: &Plan,
@@ -444,7 +445,7 @@ async fn read(
     Ok(END)
 }
 
-/// Once for each partition. The read may otherwise wait in silence until its timeout.
+/// Warns once for each partition, because the read could otherwise wait silently until its timeout.
 fn warn_of_storage_error(error: &ClientError) {
     static WARNED: LazyLock<Mutex<BTreeSet<String>>> = LazyLock::new(Mutex::default);
     if let ClientError::Refused {
@@ -460,7 +461,7 @@ fn warn_of_storage_error(error: &ClientError) {
     }
 }
 
-/// The ranges to read. With `--last` it prints those records, and only newer ones are left.
+/// Returns the ranges to read. With `--last`, it first prints those records, and the ranges cover only newer records.
 async fn ranges(
     client: &Client,
     selected: Vec<(String, Vec<PartitionId>)>,

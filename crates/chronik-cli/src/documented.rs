@@ -1,7 +1,7 @@
 //! Checks every `chronik` command in the manual, and in the product's own messages, against the parser.
 //!
-//! A command in a code block must parse as a whole. One within a sentence may be a fragment, so only its
-//! subcommands and flags must exist; there the leading `chronik` may be left out.
+//! A command in a code block must parse completely. A command within a sentence may be a fragment, so only its
+//! subcommands and flags must exist, and its leading `chronik` may be left out.
 
 use std::path::{Path, PathBuf};
 
@@ -68,7 +68,7 @@ fn check_names(root: &Command, words: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that these words are a whole command, in any spelling that the parser accepts.
+/// Checks that these words are a complete command, in any spelling that the parser accepts.
 fn check_whole(root: &Command, words: &[String]) -> Result<(), String> {
     let line = ["chronik"]
         .into_iter()
@@ -80,7 +80,7 @@ fn check_whole(root: &Command, words: &[String]) -> Result<(), String> {
     let refused = refused.into_iter().find_map(|kind| error.get(kind));
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Ok(()),
-        // The parser stops at the first placeholder that it refuses.
+        // The parser stops at the first placeholder that it rejects, so only the names can be checked.
         _ if words.iter().any(|word| word.starts_with(['$', '['])) => check_names(root, words),
         ErrorKind::ValueValidation | ErrorKind::InvalidValue
             if refused.is_some_and(|value| is_placeholder(&value.to_string())) =>
@@ -91,7 +91,7 @@ fn check_whole(root: &Command, words: &[String]) -> Result<(), String> {
     }
 }
 
-/// What follows each `chronik`, or each container image of it, that a line of a script runs.
+/// Returns the arguments of each `chronik` invocation in a line of a script, including runs of the container image.
 fn invocations(line: &str) -> impl Iterator<Item = &str> {
     const KEYWORDS: [&str; 5] = ["", "do", "until", "CONTAINER", "Example:"];
     let commands = line.match_indices("chronik ").filter_map(|(at, name)| {
@@ -112,7 +112,7 @@ fn join_continued_lines(text: &str) -> String {
 
 fn check_script(root: &Command, script: &str) -> Vec<(String, Result<(), String>)> {
     let script = join_continued_lines(script);
-    // A usage line ends with its `<ARGUMENT>`.
+    // Skips usage lines, which end with an `<ARGUMENT>`.
     let lines = script.lines().filter(|line| !line.ends_with('>'));
     let commands = lines.flat_map(invocations);
     // The help's examples have their description in a second column.
@@ -126,7 +126,7 @@ fn check_sentences(root: &Command, text: &str, is_page: bool) -> Vec<(String, Re
         [first, second, ..] if is_page => {
             let is_name = second.chars().all(|c| c.is_ascii_lowercase() || c == '-');
             let command = root.find_subcommand(first).filter(|_| is_name);
-            // With a flag, `verify` and `cluster` also name checks of the task runner.
+            // Followed by a flag, `verify` and `cluster` may also be checks of `cargo xtask`.
             let is_ambiguous = ["verify", "cluster"].contains(&first.as_str());
             command.is_some() && !(is_ambiguous && second.starts_with('-'))
         }
@@ -140,7 +140,7 @@ fn check_sentences(root: &Command, text: &str, is_page: bool) -> Vec<(String, Re
             (first, rest) if first == "chronik" => rest,
             _ if is_bare_command(&words) => &words,
             (first, [flag, ..]) if is_page && flag.starts_with("--") && first != "verify" => {
-                // A subcommand without its family, such as `remove-node --shrink`.
+                // This is a subcommand without its parent command, such as `remove-node --shrink`.
                 let families = root
                     .get_subcommands()
                     .filter(|it| it.get_name() != "help" && it.find_subcommand(first).is_some());
@@ -149,7 +149,7 @@ fn check_sentences(root: &Command, text: &str, is_page: bool) -> Vec<(String, Re
             }
             _ => return None,
         };
-        // Another tool's spelling is known only to the parser.
+        // Falls back to the parser, because only the parser knows the spellings of other tools.
         let help = [words, &["--help".to_owned()]].concat();
         let result = check_names(root, words).or_else(|e| check_whole(root, &help).or(Err(e)));
         Some((span.to_owned(), result))
@@ -157,7 +157,7 @@ fn check_sentences(root: &Command, text: &str, is_page: bool) -> Vec<(String, Re
     checked.collect()
 }
 
-/// Each command of a Markdown page, and what is wrong with it.
+/// Returns each command of a Markdown page with the result of its check.
 fn check_page(root: &Command, page: &str) -> Vec<(String, Result<(), String>)> {
     let parts = page.split("```").enumerate();
     let checked = parts.flat_map(|(index, part)| match index % 2 {
@@ -188,7 +188,7 @@ fn repository() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }
 
-/// Fails with all wrong commands of these files, and returns how many commands they have.
+/// Panics with a list of all invalid commands in these files. Otherwise returns the number of commands checked.
 fn assert_valid(
     files: &[PathBuf],
     check: impl Fn(&str) -> Vec<(String, Result<(), String>)>,

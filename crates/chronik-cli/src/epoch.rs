@@ -1,11 +1,11 @@
-//! Times as milliseconds since 1970, and the numbers that are probably in another unit.
+//! Parses times in milliseconds since 1970, and detects numbers that are probably in another unit.
 
 use super::output::note;
 use super::time::{parse_time, rfc3339};
 
-/// March 1973 in milliseconds, and the year 5138 in seconds.
+/// This number is March 1973 if read as milliseconds, and the year 5138 if read as seconds.
 const PLAUSIBLE_MIN: i64 = 100_000_000_000;
-/// The year 2286. Larger numbers are microseconds, nanoseconds or dates without separators.
+/// The year 2286 in milliseconds. Larger numbers are probably microseconds, nanoseconds or dates without separators.
 const PLAUSIBLE_END: i64 = 10_000_000_000_000;
 
 /// Reads the value of an option that takes a time, which may also be a number of milliseconds.
@@ -15,7 +15,7 @@ pub(crate) fn parse_time_option(name: &str, text: &str, now: i64) -> Result<i64,
     }
     let millis = text.parse().unwrap_or(i64::MAX);
     match unit_warning(millis) {
-        // `topic trim --before` would delete every record.
+        // A number that is too large is an error, because `topic trim --before` would delete every record.
         Some(warning) if millis >= PLAUSIBLE_END => return Err(format!("--{name}: {warning}")),
         Some(warning) if millis > 0 => note(&format!("chronik: warning: --{name}: {warning}")),
         _ => {}
@@ -28,7 +28,8 @@ pub(crate) fn is_plausible(millis: i64) -> bool {
     (PLAUSIBLE_MIN..PLAUSIBLE_END).contains(&millis)
 }
 
-/// What an implausible timestamp means, and how to correct it. Kafka's -1 for no timestamp has none.
+/// Returns a warning that shows the date an implausible timestamp stands for, and how to correct it. Kafka's -1 for "no
+/// timestamp" gets no warning.
 pub(crate) fn unit_warning(millis: i64) -> Option<String> {
     let remedy = match millis {
         0..PLAUSIBLE_MIN => "multiply seconds by 1000",

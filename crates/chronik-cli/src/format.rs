@@ -11,7 +11,7 @@ use chronik_client::FetchedRecord;
 
 use crate::time::rfc3339;
 
-/// A format, read.
+/// A parsed format.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Format(Vec<Part>);
 
@@ -39,7 +39,7 @@ pub(crate) enum Field {
 }
 
 impl Format {
-    /// These fields with tabs between them, and a line end.
+    /// Builds a format that prints these fields separated by tabs, followed by a line break.
     pub(crate) fn tabbed(fields: &[Field]) -> Self {
         let mut parts = Vec::new();
         for field in fields {
@@ -51,7 +51,7 @@ impl Format {
         Self(parts)
     }
 
-    /// Reads what `--format` was given.
+    /// Parses the value of `--format`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut parts = Vec::new();
         let mut plain = String::new();
@@ -78,7 +78,7 @@ impl Format {
                 Some('T') => Part::Field(Field::Millis),
                 Some('D') => Part::Field(Field::Date),
                 Some('k') => Part::Field(Field::Key),
-                // %s and %S are kcat's, %v and %V are rpk's.
+                // kcat uses %s and %S, and rpk uses %v and %V.
                 Some('v' | 's') => Part::Field(Field::Value),
                 Some('K') => Part::Field(Field::KeySize),
                 Some('V' | 'S') => Part::Field(Field::ValueSize),
@@ -95,7 +95,7 @@ impl Format {
         Ok(Self(parts))
     }
 
-    /// Appends a record to `out`; `null` stands for a key or value that is not there.
+    /// Appends a record to `out`. `null` is the text to print for a null key or value.
     pub(crate) fn print(&self, record: &FetchedRecord, null: &str, out: &mut Vec<u8>) {
         for part in &self.0 {
             match part {

@@ -1,8 +1,8 @@
-//! How flags, environment and file become the settings of a node, for `start`, `config check` and those
-//! who ask where a node is.
+//! Merges the flags, the environment and the file into a node's settings, for `start`, `config check` and the commands
+//! that need a node's address.
 //!
-//! The one place that reads the environment and the cluster's secret, which no message repeats.
-//! Absent: what a setting means, which the table of `chronik-server` says.
+//! This is the only module that reads the environment and the cluster secret. No message ever contains the secret.
+//! Absent: the meaning of each setting, which the settings table of `chronik-server` defines.
 
 mod environment;
 mod file;
@@ -30,32 +30,33 @@ use kafka::{Purpose, Translation};
 const REGISTRY: &str = "chronik.registry.listener";
 /// The port of `--registry` without an address.
 const REGISTRY_PORT: u16 = 8081;
-/// Settings that have the syntax of a list and use one address.
+/// The settings that are written as a list, but of which only one address is used.
 const SINGLE_ADDRESSES: [&str; 4] = [
     "chronik.http.listener",
     REGISTRY,
     "chronik.internal.listener",
     "chronik.internal.advertised.listener",
 ];
-/// Far more than a secret has.
+/// The read limit for a secret file, far more than any real secret needs.
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
 
-/// Names, values and their sources.
+/// Raw settings: the name, value and source of each.
 pub(crate) type Given = Vec<(String, String, Source)>;
 
-/// A node's settings as they were found.
+/// A node's resolved settings, with the warnings about them.
 pub(crate) struct Configured {
     pub(crate) config: NodeConfig,
-    /// How many of them the file has.
+    /// The number of settings that the file contains.
     pub(crate) in_file: usize,
-    /// What is allowed, and yet better changed.
+    /// Warnings about settings that are allowed but should be changed.
     pub(crate) remarks: Vec<String>,
 }
 
-/// The id of [`file_option`]. It differs from the flag, which other commands use for a topic's settings.
+/// The clap id of [`file_option`]. It differs from the flag name `--config`, which other commands use for a topic's
+/// settings.
 pub(crate) const FILE: &str = "node-file";
 
-/// The option that names a node's file.
+/// The option that names a node's configuration file.
 pub(crate) fn file_option() -> Arg {
     Arg::new(FILE)
         .long("config")
@@ -104,7 +105,7 @@ pub(crate) fn with_flags(
                 setting.variable()
             ));
         if setting.kind == Kind::Bool {
-            // Alone it says yes, and takes nothing that comes after it for its value.
+            // The flag alone means true. It never takes the next argument as its value.
             arg = arg
                 .num_args(0..=1)
                 .require_equals(true)
@@ -118,13 +119,13 @@ pub(crate) fn with_flags(
     command
 }
 
-/// Lays flags over the environment over the file, and reads the cluster's secret. All problems
-/// become one message.
+/// Merges the file, the environment and the flags, in rising precedence, and reads the cluster secret. All problems are
+/// reported in one message.
 pub(crate) fn read(file: Option<&str>, args: &ArgMatches) -> Result<Configured, Failure> {
     read_with_defaults(file, args, Given::new())
 }
 
-/// As [`read`], with values for the settings that no source has.
+/// Like [`read`], but uses `defaults` for the settings that no source sets.
 pub(crate) fn read_with_defaults(
     file: Option<&str>,
     args: &ArgMatches,
@@ -160,7 +161,8 @@ pub(crate) fn read_with_defaults(
     Ok(found)
 }
 
-/// The registry becomes reachable from where the records are, also in a container.
+/// Uses the host of the first client listener, so that the registry is reachable wherever the broker is, including in a
+/// container.
 fn use_default_registry_address(config: &mut NodeConfig) {
     let mut endpoint = config.listeners[0].clone();
     endpoint.port = REGISTRY_PORT;
@@ -176,8 +178,8 @@ pub(crate) fn read_without_secret(file: &str) -> Result<NodeConfig, Failure> {
     Ok(read_all(Some(file), Given::new(), Given::new())?.config)
 }
 
-/// The values of the file and the environment by name, without validating them as a whole: a probe
-/// does not know the flags that complete them.
+/// Reads the values of the file and the environment by name. They are not validated as a whole, because a health probe
+/// does not know the flags that the node was started with.
 pub(crate) fn read_unvalidated(path: Option<&str>) -> Result<BTreeMap<String, String>, Failure> {
     let mut given = read_file(path)?.given;
     given.extend(environment::read(std::env::vars_os(), &mut Vec::new()).map_err(usage)?);
@@ -196,7 +198,8 @@ fn expanded(path: &str) -> PathBuf {
     paths::expand(path).unwrap_or_else(|_| path.into())
 }
 
-/// Whether a setting holds a secret. Certificates, and the password that guards only them, are public.
+/// Whether a setting holds a secret. Certificates and the truststore password, which protects only certificates, count
+/// as public.
 fn is_secret((name, value, _): &(String, String, Source)) -> bool {
     let is_public = name.contains("ssl.truststore.") || name.ends_with(".certificate.chain");
     let is_sensitive = Setting::find(name).is_some_and(|row| row.kind.is_sensitive());
@@ -249,8 +252,8 @@ fn read_all(path: Option<&str>, flags: Given, defaults: Given) -> Result<Configu
     })
 }
 
-/// Kafka starts with settings that it does not use, so its file gets warnings where TOML gets errors,
-/// except for those that were meant to restrict access.
+/// Kafka starts even with settings that it does not use, so in a properties file an unknown setting gets a warning,
+/// whereas in TOML it is an error. An unknown setting that was meant to restrict access is still an error.
 fn remove_unused(given: &mut Given, warnings: &mut Vec<String>) -> Result<(), String> {
     let mut unused = Vec::new();
     for (name, value, source) in given.extract_if(.., |(name, ..)| !kafka::is_known(name)) {
@@ -270,7 +273,7 @@ fn remove_unused(given: &mut Given, warnings: &mut Vec<String>) -> Result<(), St
     Ok(())
 }
 
-/// The typed settings, or all problems in one line.
+/// Returns the typed settings, or all problems in one line.
 pub(crate) fn resolve(given: Given) -> Result<NodeConfig, String> {
     NodeConfig::resolve(given).map_err(|problems| {
         let lines: Vec<String> = problems.iter().map(ToString::to_string).collect();
@@ -278,7 +281,7 @@ pub(crate) fn resolve(given: Given) -> Result<NodeConfig, String> {
     })
 }
 
-/// The variables that name the cluster's secret.
+/// Reads the cluster secret settings from the environment variables.
 pub(crate) fn secret_from_environment() -> Given {
     let mut given = environment::read(std::env::vars_os(), &mut Vec::new()).unwrap_or_default();
     given.retain(|(name, ..)| name.starts_with("chronik.cluster.secret"));
@@ -289,7 +292,7 @@ fn usage(text: String) -> Failure {
     Failure::new(ExitCode::Usage, text)
 }
 
-/// The settings among the flags that a command has.
+/// Collects the settings that were passed as flags.
 pub(crate) fn from_flags(args: &ArgMatches) -> Given {
     let mut given = Vec::new();
     for setting in SETTINGS.iter().filter(|setting| setting.flag.is_some()) {

@@ -1,6 +1,6 @@
 //! `chronik group list|describe|reset-offsets|delete-offsets|delete`.
 //!
-//! Absent: being a member, which `chronik consume --group` is.
+//! Absent: joining a group, which `chronik consume --group` does.
 
 mod delete_offsets;
 mod describe;
@@ -18,7 +18,7 @@ use super::{Failure, Outcome, cluster, output};
 use crate::confirm::yes_flag;
 use crate::{guard, usage};
 
-/// How long a lag waits for a coordinator, and for the leaders of the partitions.
+/// How long the calculation of a lag waits for a coordinator, and for the leaders of the partitions.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) fn command() -> Command {

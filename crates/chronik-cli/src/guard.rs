@@ -1,6 +1,7 @@
-//! What a command does before it deletes: it asks on a terminal, warns a script, and has the backup take the records.
+//! The safeguards before a command deletes data: it prompts on a terminal, prints a warning in a script, and waits for
+//! the backup to upload the records.
 //!
-//! Keeps: a script is never stopped, also if nothing can be counted.
+//! Invariant: a script is never stopped, even if the affected records cannot be counted.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use crate::remote::shorter_window;
 use crate::topic::backup::await_upload;
 use crate::{Failure, Outcome, cluster};
 
-/// Returns if the command may go on. `verb` names the action in the question.
+/// Prompts on a terminal, and otherwise prints `lines` as warnings. Fails if the user declines. `verb` names the action
+/// in the prompt.
 pub(crate) fn warn_or_ask(args: &ArgMatches, lines: &[String], verb: &str) -> Outcome {
     if asks(args) && !lines.is_empty() {
         return confirm(&lines.join("\n"), verb);
@@ -28,7 +30,8 @@ pub(crate) fn warn_or_ask(args: &ArgMatches, lines: &[String], verb: &str) -> Ou
     Ok(())
 }
 
-/// Asks on a terminal. For a consequence that the command always has, of which a script needs no warning.
+/// Prompts on a terminal, and prints nothing otherwise. It is meant for a consequence that the command always has, so
+/// that a script needs no warning.
 pub(crate) fn ask(args: &ArgMatches, consequence: &str, verb: &str) -> Outcome {
     if asks(args) {
         confirm(&printable(consequence), verb)
@@ -37,7 +40,7 @@ pub(crate) fn ask(args: &ArgMatches, consequence: &str, verb: &str) -> Outcome {
     }
 }
 
-/// What deleting these topics deletes.
+/// Describes the data that deleting these topics would delete.
 pub(crate) async fn preview_deletion(client: &Client, names: &[String]) -> Vec<String> {
     match named_topics(client, names).await {
         Ok(topics) => Box::pin(Preview::of_topics(client, &topics)).await.lines(),
@@ -45,7 +48,7 @@ pub(crate) async fn preview_deletion(client: &Client, names: &[String]) -> Vec<S
     }
 }
 
-/// Before a topic takes over a table, to whose rows its retention then applies.
+/// Warns or prompts before a topic takes over a table, because the topic's retention then applies to the table's rows.
 pub(crate) async fn before_takeover(args: &ArgMatches, client: &Client, topic: &String) -> Outcome {
     let count = async {
         let configs = client.describe_topic_configs(topic).await?;
@@ -68,7 +71,8 @@ pub(crate) async fn before_takeover(args: &ArgMatches, client: &Client, topic: &
     warn_or_ask(args, &lines, "resume the table")
 }
 
-/// Before settings are changed. Returns the warnings for the result, if nobody was asked.
+/// Runs the safeguards before settings are changed. Returns the warnings to print with the result, unless the user has
+/// already seen them in a prompt.
 pub(crate) async fn before_settings(
     args: &ArgMatches,
     client: &Client,
@@ -83,7 +87,8 @@ pub(crate) async fn before_settings(
         before_takeover(args, client, topic).await?;
     }
     let (mut lines, at_risk) = preview_settings(client, target, changes).await;
-    // Operators of 0.4.0 rely on this question also behind `2>&1 | tee`.
+    // Prompts for a shorter backup window even if standard error is redirected, because operators of 0.4.0 rely on this
+    // prompt behind `2>&1 | tee`.
     let is_window = changes
         .iter()
         .any(|change| change.name() == ShorterWindow::SETTING);
@@ -106,7 +111,7 @@ pub(crate) fn warnings(lines: &[String]) -> Vec<String> {
         .collect()
 }
 
-/// What the changes delete, and the topics that keep fewer records.
+/// Returns lines that describe what the changes would delete, and the topics that would retain fewer records.
 pub(crate) async fn preview_settings(
     client: &Client,
     target: &ConfigTarget,
@@ -121,7 +126,7 @@ pub(crate) async fn preview_settings(
     }
     let count = async {
         match client.validate_configs(target, changes).await {
-            // The change itself fails in the same way.
+            // No preview is needed, because the change itself will fail with the same error.
             Err(error @ ClientError::Refused { .. }) if !error.is_retriable() => {
                 return Ok(Vec::new());
             }
@@ -150,7 +155,7 @@ fn uncounted(error: &ClientError) -> String {
     )
 }
 
-/// Those that exist.
+/// Returns the metadata of the named topics, skipping those that do not exist.
 async fn named_topics(client: &Client, names: &[String]) -> Result<Topics, ClientError> {
     let (cluster, _) = client
         .metadata(&names.iter().map(String::as_str).collect::<Vec<_>>())

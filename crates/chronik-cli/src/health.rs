@@ -1,6 +1,6 @@
 //! `chronik health`: a probe of one node, for containers that have neither a shell nor curl.
 //!
-//! It finds the HTTP listener in the node's own file and variables, and needs no login.
+//! The command finds the HTTP listener in the node's configuration file and environment variables, and needs no login.
 //! Absent: the health of the whole cluster, which `chronik cluster status` reports.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use crate::{failure, usage};
 const LISTENER: &str = "chronik.http.listener";
 const POLL: Duration = Duration::from_millis(200);
 
-/// The flags that choose another check than readiness, with their routes.
+/// The flags that select a check other than readiness, with their routes.
 const CHECKS: [(&str, &str, &str); 3] = [
     ("live", "/livez", "Check only that the process responds"),
     (
@@ -140,7 +140,7 @@ impl Probe {
         })
     }
 
-    /// Whether the node responds with 200, and its reason or the error.
+    /// Returns whether the node responds with 200, together with the node's reason or the error.
     async fn check(&self) -> (bool, String) {
         let endpoint = &self.endpoint;
         let detail = match self.client.get(&self.url).await {
@@ -182,7 +182,7 @@ fn tls(
     config.map(Some).map_err(|error| usage(error.to_string()))
 }
 
-/// Whether the status is 200, and the first line of the body.
+/// Returns whether the status is 200, together with the first line of the body.
 fn summarize(response: &Response) -> (bool, String) {
     let (status, body) = (response.status, String::from_utf8_lossy(&response.body));
     let detail = body.lines().next().filter(|line| !line.is_empty());

@@ -1,6 +1,6 @@
-//! The `--json` output that is put together from several parts. Later releases add keys, and remove none.
+//! The `--json` outputs that are assembled from several parts. Later releases may add keys, but never remove any.
 //!
-//! Absent: an output that is one `json!` literal, which has its keys in one place already.
+//! Absent: outputs that are a single `json!` literal, because their keys are already in one place.
 
 use chronik_client::json::{MoveProgress, Plan};
 use chronik_registry_client::Reference;
@@ -113,7 +113,7 @@ pub(crate) struct Group<'a> {
     pub(crate) events: Option<Vec<GroupEvent<'a>>>,
 }
 
-/// What only a share group has.
+/// The fields that only a share group has.
 #[derive(Serialize)]
 pub(crate) struct Sharing {
     pub(crate) problems: Vec<String>,

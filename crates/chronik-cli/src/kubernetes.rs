@@ -1,6 +1,6 @@
-//! `chronik kubernetes`: the steps of the Helm chart for which another image would have a shell script.
+//! `chronik kubernetes`: the steps of the Helm chart that other images would implement as shell scripts.
 //!
-//! Absent: a controller that keeps running. Each command ends, and repeating it is safe.
+//! Absent: a long-running Kubernetes controller. Each command runs to completion, and is safe to repeat.
 
 mod api;
 mod configure;

@@ -1,6 +1,7 @@
-//! The command line: one file per command, settings from the one table.
+//! The command line, with one file per command. The node settings come from the single settings table.
 //!
-//! Absent: the node. The binary passes it in as a [`Server`], so an edit to it does not compile this crate.
+//! Absent: the node. The binary passes the node in as a [`Server`], so that editing the node does not recompile this
+//! crate.
 
 mod acl;
 mod alerts;
@@ -69,17 +70,18 @@ pub use remote::{open_shared_store, open_store};
 pub use start::{Start, Summary};
 pub use time::rfc3339;
 
-/// What the commands need of the node in the same binary.
+/// The parts of the node, linked into the same binary, that the commands need.
 pub struct Server {
     /// The text of `--version`.
     pub version: &'static str,
     /// Runs a node until it stops.
     pub run: fn(Start) -> Outcome,
-    /// Loads the key stores, trust stores and the OIDC secret of a configuration as a start would, and returns warnings.
+    /// Loads the key stores, trust stores and the OIDC secret of a configuration as `chronik start` would, and returns
+    /// warnings.
     pub check_files: fn(&NodeConfig) -> Result<Vec<String>, String>,
 }
 
-/// The notice of a binary that was built without optimisation.
+/// The notice that a binary shows if it was built without optimisation.
 pub const UNOPTIMISED: Option<&str> = if chronik_types::IS_DEBUG_BUILD {
     Some(
         "this build is unoptimised and many times slower than a release, which `cargo install --locked --path crates/chronik` builds",
@@ -88,10 +90,10 @@ pub const UNOPTIMISED: Option<&str> = if chronik_types::IS_DEBUG_BUILD {
     None
 };
 
-/// What a command ended with.
+/// The result of a command.
 pub type Outcome = Result<(), Failure>;
 
-/// Why a command failed: one clear line with what to do, and the exit code.
+/// A command's failure: a one-line message that says what to do, and the exit code.
 #[derive(Debug)]
 pub struct Failure {
     code: Code,
@@ -132,7 +134,7 @@ Exit codes:
   7  another process is registered with this node.id, or the node was removed
      from the cluster";
 
-/// The whole command line, also for completions.
+/// Builds the definition of the whole command line, which the completions also use.
 fn command(version: &'static str) -> Command {
     let command = Command::new("chronik")
         .about(ABOUT)
@@ -173,7 +175,7 @@ fn command(version: &'static str) -> Command {
     help::grouped(connection::with_options(command))
 }
 
-/// Parses and runs; every error is one line on standard error.
+/// Parses the arguments and runs the command. Every error is one line on standard error.
 pub fn run(args: Vec<OsString>, server: &Server) -> ExitCode {
     let matches = match spellings::parse(command(server.version), args) {
         Ok(matches) => matches,
@@ -190,7 +192,7 @@ pub fn run(args: Vec<OsString>, server: &Server) -> ExitCode {
     };
     match dispatch(&matches, server) {
         Ok(()) => exit(Code::Success),
-        // The reader of standard output has gone.
+        // The reader of standard output has closed the pipe.
         Err(failure) if failure.code == Code::Success => exit(Code::Success),
         Err(failure) => {
             output::note(&format!("chronik: {}", failure.message));

@@ -1,4 +1,4 @@
-//! What `chronik bench` and `chronik verify` share: a temporary topic, and a file for the result.
+//! The parts that `chronik bench` and `chronik verify` share: a temporary topic, and a file for the result.
 //!
 //! The command deletes its topic on success, failure and interruption, and prints the topic's name if it
 //! cannot. The first SIGINT, SIGTERM or SIGHUP stops the run; a second one skips the deletion.
@@ -62,7 +62,7 @@ pub(crate) async fn with_topic<T>(
     signals: &Signals,
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    // One signal does not interrupt the creation, or the deletion could overtake it.
+    // The first signal does not interrupt the creation, because the deletion could otherwise overtake it.
     let created = tokio::select! {
         created = topic.create(client) => created,
         () = signals.wait_for(2) => Err(ClientError::Stopped),
@@ -84,7 +84,7 @@ pub(crate) async fn with_topic<T>(
     result
 }
 
-/// Runs a step of the clean-up until a timeout or a further signal.
+/// Runs a step of the clean-up, and gives up at a timeout or at a further signal.
 pub(crate) async fn clean_up(
     signals: &Signals,
     step: impl Future<Output = Result<(), ClientError>>,
@@ -96,8 +96,8 @@ pub(crate) async fn clean_up(
     }
 }
 
-/// A file for a result. It is opened before the run, so that a wrong path does not waste one, and
-/// an existing file keeps its contents until there is a result.
+/// A file for a result. It is opened before the run, so that a wrong path does not waste a run. An existing file keeps
+/// its contents until there is a result.
 pub(crate) struct ResultFile {
     path: String,
     is_new: bool,

@@ -1,4 +1,5 @@
-//! `chronik log dump|check PATH`: looks into the files of a stopped node, and changes nothing. `salvage` does.
+//! `chronik log dump|check PATH`: inspects the files of a stopped node without changing them. Only `salvage` changes
+//! files.
 
 mod salvage;
 
@@ -104,7 +105,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     }
 }
 
-/// Reads everything under `path`, a line at a time.
+/// Inspects all files under `path`, and passes each line of the description to `line`.
 fn look(path: &Path, mut line: impl FnMut(&str) -> Outcome) -> Result<Inspection, Failure> {
     let shown = path.display();
     if let Err(error) = std::fs::metadata(path) {

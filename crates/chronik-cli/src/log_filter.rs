@@ -6,7 +6,7 @@ use tracing_subscriber::EnvFilter;
 /// The logger of the Raft library.
 pub const OPENRAFT: &str = "openraft";
 
-/// The filter that a value of `chronik.log.level` means. It always has a level for the root logger.
+/// Converts a value of `chronik.log.level` to filter directives. The result always has a level for the root logger.
 pub fn directives(level: &str) -> Result<String, String> {
     let invalid = |why: String| {
         format!("chronik.log.level: {level:?} is not a valid log level or filter: {why}")
@@ -19,7 +19,7 @@ pub fn directives(level: &str) -> Result<String, String> {
         let root = if parts.is_empty() { "info" } else { "error" };
         parts.insert(0, root.to_owned());
     }
-    // openraft logs every tick, so a filter has to name it to get more than its errors.
+    // openraft logs every tick, so it is limited to errors unless the filter names it.
     if root != Some("off") && !parts.iter().any(|part| part.starts_with(OPENRAFT)) {
         parts.push(format!("{OPENRAFT}=error"));
     }
@@ -28,7 +28,8 @@ pub fn directives(level: &str) -> Result<String, String> {
     Ok(text)
 }
 
-/// One part of a filter. `EnvFilter` takes any unknown word for a logger's name, and then logs nothing.
+/// Validates one directive of a filter, because `EnvFilter` would treat an unknown word as a logger's name and then log
+/// nothing.
 fn directive(text: &str) -> Result<String, String> {
     const LEVELS: &str = "the levels are error, warn, info, debug, trace and off";
     if text.contains('[') {
@@ -49,7 +50,7 @@ fn directive(text: &str) -> Result<String, String> {
     })
 }
 
-/// The level that a word means, including the names of log4j, syslog and Python.
+/// Returns the canonical name of a level. Also accepts the level names of log4j, syslog and Python.
 fn level_name(word: &str) -> Option<&'static str> {
     Some(match word.to_ascii_lowercase().as_str() {
         "off" | "0" => "off",

@@ -228,7 +228,7 @@ fn connection_problem(error: &ClientError, claims: &Value) -> String {
     }
 }
 
-/// RFC 7009
+/// Revokes a refresh token (RFC 7009).
 async fn revoke(login: &SavedLogin, token: &str) -> Result<(), ProviderError> {
     let (provider, fields) = (
         login.provider().await?,
@@ -240,7 +240,7 @@ async fn revoke(login: &SavedLogin, token: &str) -> Result<(), ProviderError> {
         .map(drop)
 }
 
-/// Its name, and its settings if it exists.
+/// Returns the name of the selected profile, and its settings, which are empty if it does not exist yet.
 fn chosen_profile(args: &ArgMatches) -> Result<(String, Settings), Failure> {
     let mut file = Profiles::load()?;
     let named = args
@@ -289,7 +289,8 @@ fn with_options(name: &str, mut profile: Settings, args: &ArgMatches) -> Result<
     Ok(profile)
 }
 
-/// Returns whether it is the default profile. The file is read again, because a login takes minutes.
+/// Saves the profile, and returns whether it is the default profile. The file is read again, because it may have
+/// changed during a login, which can take minutes.
 fn save_profile(name: &str, profile: Settings) -> Result<bool, Failure> {
     let mut file = Profiles::load()?;
     if file.profiles.is_empty() {
@@ -300,7 +301,7 @@ fn save_profile(name: &str, profile: Settings) -> Result<bool, Failure> {
     Ok(file.default.as_deref() == Some(name))
 }
 
-/// The text may come from the provider.
+/// Escapes the error's text for the terminal, because it may come from the provider.
 fn explain(error: impl Display) -> Failure {
     failure(printable(&error.to_string()))
 }

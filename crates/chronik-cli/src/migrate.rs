@@ -1,7 +1,7 @@
 //! `chronik migrate`: copies topics from Kafka with the same offsets, compares them, and promotes them.
 //!
-//! The work is in `chronik-import`. The source has its own connection settings, so the target's
-//! credentials never go to it.
+//! `chronik-import` does the work. The source has its own connection settings, so that the target's credentials are
+//! never sent to the source.
 
 mod back;
 mod console;
@@ -43,7 +43,8 @@ pub(crate) fn command() -> Command {
         ])
 }
 
-/// A command that only reads takes all topics unless some are chosen.
+/// Adds the options for the source and the topics. Unless `needs_topics` is set, the command applies to all topics by
+/// default, which suits a read-only command.
 fn with_source_and_topics(command: Command, needs_topics: bool) -> Command {
     let command = command
         .args([
@@ -96,14 +97,14 @@ fn replicas_option() -> Arg {
 
 pub(crate) fn rate_option(help: &'static str) -> Arg {
     let parse = |text: &str| match quota_value("consumer_byte_rate", text)? {
-        // A bare `50` is far more often a missing unit.
+        // A small bare number such as `50` almost always means that the unit is missing.
         rate if rate < 1000.0 => Err("the least is 1kB; write a unit, as in 50MB".to_owned()),
         rate => Ok(rate as u64),
     };
     option("rate", "BYTES", help).value_parser(parse)
 }
 
-/// The options of a command that waits for the clients of the cluster that they leave.
+/// The options of a command that waits until the clients have stopped using the cluster that they are leaving.
 fn quiet_args(idle: &'static str, no_groups: &'static str) -> [Arg; 3] {
     [
         option("idle", "DURATION", idle)
@@ -158,7 +159,8 @@ async fn connect_source(source: &Target) -> Result<Client, Failure> {
     connected.map_err(|error| explain(Error::Source(error)))
 }
 
-/// The usual advice names the target's options, so the source has its own.
+/// Formats an error with advice. Errors of the source get their own advice, because the usual advice names the target's
+/// options.
 pub(crate) fn explain(error: Error) -> Failure {
     failure(match &error {
         Error::Source(cause) => match cause.root() {
@@ -183,7 +185,7 @@ pub(crate) fn selection(args: &ArgMatches) -> Selection {
     };
     let mut selection = Selection {
         names: names("TOPIC"),
-        // A restore has no such option.
+        // The restore command also calls this function, and has no `--match`.
         pattern: args.try_get_one("match").ok().flatten().cloned(),
         ..Selection::default()
     };

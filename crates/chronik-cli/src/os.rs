@@ -1,4 +1,4 @@
-//! Process settings that a node and the long-running commands share: limits, the allocator, signals.
+//! Process settings that a node and the long-running commands share: resource limits, the allocator and signals.
 
 use chronik_io::ExitCode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -6,7 +6,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::Failure;
 
-/// Raises the soft limit of open files, often only 1,024, to the hard one.
+/// Raises the soft limit on open files, which is often only 1,024, to the hard limit.
 pub fn raise_open_files() -> std::io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     let wanted = limit
@@ -24,9 +24,10 @@ pub fn raise_open_files() -> std::io::Result<()> {
     Ok(setrlimit(Resource::Nofile, raised)?)
 }
 
-/// Has glibc keep up to 8 MiB of free memory in a heap. At first it hands back all above 128 KiB, and the
-/// requests of the next journal window fault it in again. Its limits follow the largest block that
-/// was freed (mallopt(3)); setting them would keep them from following larger ones.
+/// Makes glibc keep up to 8 MiB of free memory in a heap. By default, glibc returns all free memory above 128 KiB to
+/// the kernel, and the requests of the next group commit then fault it in again. glibc's thresholds adapt to the
+/// largest block that was freed (mallopt(3)), so this function frees one large block. Setting the thresholds directly
+/// would stop them from adapting to larger blocks.
 pub fn keep_free_memory() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
 }

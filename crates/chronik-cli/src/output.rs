@@ -1,7 +1,7 @@
-//! Standard output: buffered, and ending quietly when nobody reads it any more.
+//! Buffered standard output that ends the command quietly when the reader closes the pipe.
 //!
-//! Keeps: a closed pipe (`| head`) is no failure and prints nothing; every other failure to write
-//! is reported. Lines and tables never pass a client's control characters to the terminal. Absent: colours.
+//! Invariants: a closed pipe (`| head`) is not a failure and prints no message; every other write error is reported.
+//! Lines and tables never pass a client's control characters to the terminal. Absent: colours.
 
 use std::borrow::Cow;
 use std::io::{self, BufWriter, ErrorKind, Stdout, Write};
@@ -29,7 +29,8 @@ impl Output {
         }
     }
 
-    /// For a command that must clean up: a closed pipe is a [`Failure`] with the exit code 0.
+    /// Creates the output for a command that must clean up before it exits: a closed pipe returns a [`Failure`] with
+    /// exit code 0 instead of ending the process.
     pub(crate) fn with_clean_up() -> Self {
         Self {
             exits_when_closed: false,
@@ -42,7 +43,7 @@ impl Output {
         check(self.writer.write_all(bytes), self.exits_when_closed)
     }
 
-    /// Writes a line, or several. Other control characters are escaped.
+    /// Writes one or more lines. Control characters other than line feeds and tabs are escaped.
     pub(crate) fn line(&mut self, line: &str) -> Result<(), Failure> {
         self.bytes(escape(line, &['\n', '\t']).as_bytes())?;
         self.bytes(b"\n")
@@ -53,13 +54,13 @@ impl Output {
         self.bytes(json_line(value)?.as_bytes())
     }
 
-    /// Makes everything so far visible.
+    /// Flushes the buffered output.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         check(self.writer.flush(), self.exits_when_closed)
     }
 }
 
-/// A line of JSON, with its line end.
+/// Serialises a value as one line of JSON, including the line feed.
 pub(crate) fn json_line(value: &impl serde::Serialize) -> Result<String, Failure> {
     let text = serde_json::to_string(value)
         .map_err(|error| Failure::new(ExitCode::Failure, format!("cannot write JSON: {error}")))?;
@@ -74,8 +75,8 @@ pub(crate) fn json_flag() -> Arg {
         .help("Print one line of JSON")
 }
 
-/// Prints the result of deleting each of several topics or groups, and fails if one failed. `Ok(false)`
-/// is one that did not exist.
+/// Prints the result of each deletion of a topic or group, and fails if any deletion failed. `Ok(false)` means that the
+/// topic or group did not exist.
 pub(crate) fn deletions(
     args: &ArgMatches,
     kind: &str,
@@ -117,7 +118,7 @@ pub(crate) fn result(args: &ArgMatches, json: &impl serde::Serialize, text: &str
     out.flush()
 }
 
-/// As [`result`], with a line for each warning, or the key `warnings`.
+/// Like [`result`], but adds the warnings: one line each in text, or the key `warnings` in JSON.
 pub(crate) fn result_with_warnings(
     args: &ArgMatches,
     result_json: impl serde::Serialize,
@@ -132,12 +133,12 @@ pub(crate) fn result_with_warnings(
     result(args, &json, &lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// Writes to standard error. If that is closed, there is nowhere left to report it.
+/// Writes a line to standard error. Write errors are ignored, because there is nowhere left to report them.
 pub(crate) fn note(line: &str) {
     let _ = writeln!(io::stderr(), "{}", escape(line, &['\n', '\t']));
 }
 
-/// A name that a client chose, safe to print within a line.
+/// Escapes untrusted text, such as a name that a client chose, so that it is safe to print within a line.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     escape(text, &[])
 }
@@ -176,7 +177,7 @@ fn check(written: io::Result<()>, exits_when_closed: bool) -> Result<(), Failure
     }
 }
 
-/// A table without lines; the columns in `right` hold numbers.
+/// Formats a table without borders. The columns in `right` hold numbers and are right-aligned.
 pub(crate) fn table(
     header: &[&str],
     right: &[usize],
@@ -197,13 +198,13 @@ pub(crate) fn table(
     table.trim_fmt()
 }
 
-/// Bytes for people: `1.5 KiB`.
+/// Formats a byte count in a readable unit, such as `1.5 KiB`.
 pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if bytes < 1024 {
         return format!("{bytes} B");
     }
-    // A tenth of a unit is what is shown.
+    // Counts in tenths of a unit, because one decimal is shown.
     let mut tenths = u128::from(bytes) * 10 / 1024;
     let mut unit = 0;
     while tenths >= 10_240 && unit + 1 < UNITS.len() {
@@ -213,7 +214,7 @@ pub(crate) fn size(bytes: u64) -> String {
     format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
 }
 
-/// Nodes by their ids, as `1,2,3`.
+/// Formats node ids as `1,2,3`.
 pub(crate) fn node_ids(nodes: impl IntoIterator<Item = NodeId>) -> String {
     let ids: Vec<_> = nodes.into_iter().map(|node| node.to_string()).collect();
     ids.join(",")

@@ -21,7 +21,7 @@ pub(crate) fn option(help: &'static str) -> Arg {
         .help(help)
 }
 
-/// The values of `--partition`, in order and each once.
+/// Returns the values of `--partition`, sorted and without duplicates.
 pub(crate) fn chosen(args: &ArgMatches) -> Vec<PartitionId> {
     let given = args.get_many::<i32>("partition").into_iter().flatten();
     let mut chosen: Vec<_> = given.copied().map(PartitionId::new).collect();
@@ -70,7 +70,7 @@ pub(crate) async fn bounds(
     Ok(bounds.collect_btree())
 }
 
-/// The offsets that `spec` describes; partitions without such a record are left out.
+/// Lists the offsets that `spec` describes. Partitions without a matching record are left out.
 async fn offsets(
     client: &Client,
     topic: &str,

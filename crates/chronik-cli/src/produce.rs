@@ -1,8 +1,7 @@
-//! `chronik produce TOPIC`: lines, files or JSON from standard input become records.
+//! `chronik produce TOPIC`: produces records from lines or JSON on standard input, or from files.
 //!
-//! Keeps: exit 0 only after every record was acknowledged; otherwise the first line that was not
-//! is named, and how many others were. Reading stops at the first failure.
-//! Absent: transactions.
+//! Invariant: the exit code is 0 only if every record was acknowledged. Otherwise the error names the first failed line
+//! and the number of acknowledged records. Reading stops at the first failure. Absent: transactions.
 
 mod encoding;
 mod input;
@@ -34,11 +33,11 @@ use crate::usage;
 use encoding::Encoding;
 use input::{Input, InputLocation, LineFormat};
 
-/// The shortest `--timeout` that limits a single attempt; a shorter one only rules out retries.
+/// The minimum time limit of a single attempt. A shorter `--timeout` only rules out retries.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// Added to `--timeout`, so that the client can report the cause of its own timeout first.
 const GRACE: Duration = Duration::from_millis(250);
-/// The longest that the note on a similar topic may delay the first record.
+/// The maximum time for which the check for a similarly named topic may delay the first record.
 const NOTE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) fn command() -> Command {
@@ -174,7 +173,7 @@ fn options(args: &ArgMatches) -> ProducerOptions {
         acks,
         idempotent: acks == Acks::All,
         codec: Codec::ALL.iter().find(named).copied().unwrap_or_default(),
-        // Without a response, nothing would show that a batch is too large.
+        // Batches are small with acks=0, because no response would report that a batch is too large.
         batch_bytes: if acks == Acks::None {
             16 << 10
         } else {
@@ -202,7 +201,7 @@ fn input(args: &ArgMatches) -> Input {
     })
 }
 
-/// What every record gets.
+/// The options that apply to every record.
 struct Common {
     key: Option<Bytes>,
     encoding: Encoding,
@@ -264,7 +263,7 @@ impl Common {
     }
 }
 
-/// How it went.
+/// The delivery results of all records.
 #[derive(Default)]
 struct Summary {
     acknowledged: u64,
@@ -318,7 +317,8 @@ async fn produce(args: &ArgMatches) -> Outcome {
     report(summary)
 }
 
-/// The first record creates a missing topic, also a mistyped one. Errors are left to the producer.
+/// Suggests a similar name if the topic does not exist, because the first record would create even a mistyped topic.
+/// Errors are ignored here; the producer reports them.
 async fn note_similar_topic(client: &Client, topic: &str) {
     if client.has_topic(topic).await.unwrap_or(true) {
         return;
@@ -337,10 +337,11 @@ fn timed_out(limit: Duration) -> String {
     format!("the cluster did not respond within {limit:?} (--timeout)")
 }
 
-/// A record that the producer has accepted, and when.
+/// A record that the producer has accepted: its location in the input, the time it was accepted, and its pending
+/// delivery.
 type Sent = (InputLocation, Instant, Delivery);
 
-/// Hands the input to the producer, up to the first line that fails.
+/// Passes the input to the producer, and stops at the first line that fails.
 async fn send_all(
     input: Input,
     common: &Common,
@@ -355,7 +356,7 @@ async fn send_all(
     let (mut is_first, mut has_warned, mut has_uncommitted) = (true, false, false);
     while let Some(batch) = pieces.recv().await {
         for (place, piece) in batch {
-            // Input after a failure is not written, because the order would not be the input's.
+            // Input after a failure is not produced, because the order of the records would then differ from the input.
             if *is_failed.borrow() {
                 return Ok(());
             }
@@ -378,13 +379,14 @@ async fn send_all(
                 ));
             }
             let sending = send(producer, topic, common, given, now);
-            // The first record waits for the topic's metadata, and later ones only for earlier records.
+            // Only the first record needs a timeout here: it waits for the topic's metadata, whereas later records wait
+            // only for earlier records.
             let sent = match std::mem::take(&mut is_first) {
                 true => timeout(limit + GRACE, sending).await,
                 false => Ok(sending.await),
             };
             match sent {
-                // The collector lives until this end is dropped.
+                // The send cannot fail, because the collector runs until this sender is dropped.
                 Ok(Ok(delivery)) => drop(collected.send((place, Instant::now(), delivery))),
                 Ok(Err(error)) => return Err((place, cluster::words(&error))),
                 Err(_) => return Err((place, timed_out(limit))),
@@ -394,8 +396,9 @@ async fn send_all(
     Ok(())
 }
 
-/// A consumed record whose partition this topic lacks goes to `--partition`, or by its key. Records
-/// without a key that shared a partition still do, so that they keep their order.
+/// Sends a record. If the record came from `chronik consume` and this topic lacks its partition, it goes to
+/// `--partition`, or else to the partition of its key. Records without a key that shared a partition stay together, so
+/// that they keep their order.
 async fn send(
     producer: &Producer,
     topic: &str,

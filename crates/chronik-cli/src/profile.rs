@@ -99,7 +99,7 @@ fn set(profile: &mut Settings, args: &ArgMatches) -> Outcome {
     }
     profile.overlay(given.clone());
     if args.get_flag("save-password") {
-        // A password that the profile already has is replaced, not read.
+        // Starts from empty settings, so that a password that the profile already has is replaced instead of reused.
         let mut login = Settings::default();
         if let Some(user) = profile.get(USERNAME) {
             login.set(USERNAME, user);

@@ -33,7 +33,7 @@ impl ProgressLine {
         }
         self.last.set(Some(Instant::now()));
         match self.is_terminal {
-            // Line wrapping is off meanwhile, or a narrow terminal would scroll.
+            // Line wrapping is turned off while the line is printed, because a narrow terminal would otherwise scroll.
             true => drop(write!(
                 std::io::stderr(),
                 "{}\x1b[?7l{line}\x1b[?7h",
@@ -43,7 +43,7 @@ impl ProgressLine {
         }
     }
 
-    /// Clears the line on a terminal, for other output.
+    /// Clears the line on a terminal, so that other output can follow.
     pub(crate) fn erase(&self) {
         if self.is_terminal && self.last.take().is_some() {
             let _ = write!(std::io::stderr(), "{}", Self::ERASE);

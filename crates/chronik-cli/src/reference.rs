@@ -164,7 +164,8 @@ fn row(arg: &Arg) -> String {
     format!("| {} |\n", cells.join(" | "))
 }
 
-/// The help of an argument with its possible values, and the default that the help describes in words.
+/// Returns the help text of an argument with its possible values, and separately the default that the help text
+/// describes in words.
 fn description(arg: &Arg) -> (String, Option<String>) {
     let help = arg.get_help();
     let help = help.unwrap_or_else(|| panic!("{arg} has no help"));

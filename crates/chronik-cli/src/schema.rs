@@ -63,7 +63,8 @@ async fn connect(args: &ArgMatches) -> Result<Registry, Failure> {
     Box::pin(RegistrySettings::read(args)?.connect(args)).await
 }
 
-/// A killed import leaves this mode. A user who may not read the mode gets no warning.
+/// Warns if the registry is in the mode IMPORT, which a killed import leaves behind. A user who may not read the mode
+/// gets no warning.
 async fn warn_of_import_mode(registry: &Registry) {
     if registry.mode("").await.is_ok_and(|mode| mode == "IMPORT") {
         note(
@@ -77,7 +78,7 @@ fn subject_arg(help: &'static str) -> Arg {
     subject.help(help)
 }
 
-/// Its value is an `Option<i32>`, in which `None` is the latest version.
+/// An option for a schema version. Its value is an `Option<i32>`, in which `None` means the latest version.
 pub(crate) fn version_option(name: &'static str, help: &'static str) -> Arg {
     option(name, "N", help).value_parser(parse_version)
 }

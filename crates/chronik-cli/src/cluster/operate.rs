@@ -1,7 +1,6 @@
-//! What all commands that submit an operation share: their options, the output of the plan, and
-//! `--wait`.
+//! The parts that all commands that submit an operation share: their options, the output of the plan, and `--wait`.
 //!
-//! Absent: checks of the operation. The controller refuses what is unsafe.
+//! Absent: checks of the operation. The controller refuses unsafe operations.
 
 mod goal;
 pub(super) mod plan;
@@ -39,7 +38,7 @@ pub(super) fn node(args: &ArgMatches) -> NodeId {
     NodeId::new(*args.get_one("NODE").expect("clap requires the node"))
 }
 
-/// `--wait` and `--timeout`.
+/// The options `--wait` and `--timeout`.
 pub(super) fn wait_options() -> [Arg; 2] {
     [
         flag(
@@ -65,12 +64,12 @@ pub(crate) fn move_options() -> [Arg; 3] {
     [dry_run.conflicts_with("wait"), wait, timeout]
 }
 
-/// How far a command takes its operation.
+/// Whether a command only previews its operation, submits it, or also waits for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mode {
     DryRun,
     Submit,
-    /// Until it is complete, or at most this long.
+    /// Submits the operation and waits until it is complete, or until the timeout if there is one.
     Wait(Option<Duration>),
 }
 
@@ -93,7 +92,8 @@ pub(crate) async fn run(
 ) -> Outcome {
     let dry_run = mode == Mode::DryRun;
     let plan = client.operate(operation, dry_run).await.map_err(explain)?;
-    // Before the output: a user who has read that may press Ctrl-C at once.
+    // The waiter installs its signal handlers before the plan is printed, because a user may press Ctrl-C right after
+    // reading it.
     let waiter = match (mode, &plan.refusal, Goal::of(operation)) {
         (Mode::Wait(timeout), None, Some(goal)) => Some(Waiter::new(goal, &plan.moves, timeout)?),
         _ => None,
@@ -125,12 +125,12 @@ pub(crate) async fn run(
     outcome
 }
 
-/// As [`super::explain`], for the requests that only a recent Chronik serves.
+/// Like [`super::explain`], but for the requests that only recent Chronik versions serve.
 pub(super) fn explain(error: ClientError) -> Failure {
     Failure::new(ExitCode::Failure, reason(&error))
 }
 
-/// As [`explain`], the words alone.
+/// Returns only the message of the failure that [`explain`] builds.
 pub(super) fn reason(error: &ClientError) -> String {
     match (error.root(), error.code()) {
         (ClientError::Version { addr, .. }, _) => format!(
@@ -146,7 +146,7 @@ pub(super) fn reason(error: &ClientError) -> String {
     }
 }
 
-/// The controller's message is complete, also where the code is retriable in other APIs.
+/// Shows the controller's message without retry advice, even if its error code is retriable in other APIs.
 fn refused(refusal: &ClientError) -> Failure {
     let text = match refusal {
         ClientError::Refused {

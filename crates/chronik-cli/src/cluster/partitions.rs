@@ -1,18 +1,17 @@
-//! The table of partitions that are not as they should be. What many of a topic have in common is one
-//! row.
+//! The table of unhealthy partitions. Partitions of one topic that have the same problem share a row.
 
 use std::collections::BTreeSet;
 
-use chronik_client::health::Ailing;
+use chronik_client::health::PartitionProblem;
 use chronik_types::{CollectBTree, NodeId, PartitionId};
 
 use super::super::output::{node_ids, table};
 
-/// Rows of a table.
+/// The maximum number of rows in the table.
 const SHOWN: usize = 50;
 
-/// The table, the worst first.
-pub(super) fn text(all: &[Ailing]) -> String {
+/// Formats the table, with the most severe state first.
+pub(super) fn text(all: &[PartitionProblem]) -> String {
     let header = [
         "TOPIC",
         "PARTITIONS",
@@ -26,7 +25,7 @@ pub(super) fn text(all: &[Ailing]) -> String {
     let rows = folded.iter().take(SHOWN).filter_map(|alike| {
         let first = alike.first()?;
         let leaders: BTreeSet<_> = alike.iter().filter_map(|a| a.known.leader).collect_btree();
-        let partitions: Vec<_> = alike.iter().map(|ailing| ailing.partition).collect();
+        let partitions: Vec<_> = alike.iter().map(|unhealthy| unhealthy.partition).collect();
         Some(vec![
             first.topic.clone(),
             ranges(&partitions),
@@ -48,28 +47,28 @@ pub(super) fn text(all: &[Ailing]) -> String {
     text
 }
 
-/// Puts together what differs in nothing but the partition, who leads it, and the order of its replicas.
-fn fold(all: &[Ailing]) -> Vec<Vec<&Ailing>> {
-    let mut folded: Vec<Vec<&Ailing>> = Vec::new();
-    for ailing in all {
-        // They come by state and topic.
+/// Groups the partitions that differ only in their number, their leader and the order of their replicas.
+fn fold(all: &[PartitionProblem]) -> Vec<Vec<&PartitionProblem>> {
+    let mut folded: Vec<Vec<&PartitionProblem>> = Vec::new();
+    for unhealthy in all {
+        // The partitions are sorted by state and topic, so only the last groups can match.
         let mut near = folded
             .iter_mut()
             .rev()
-            .take_while(|alike| alike[0].state == ailing.state && alike[0].topic == ailing.topic);
-        let alike = near.find(|alike| are_alike(alike[0], ailing));
+            .take_while(|alike| alike[0].state == unhealthy.state && alike[0].topic == unhealthy.topic);
+        let alike = near.find(|alike| are_alike(alike[0], unhealthy));
         match alike {
-            Some(alike) => alike.push(ailing),
-            None => folded.push(vec![ailing]),
+            Some(alike) => alike.push(unhealthy),
+            None => folded.push(vec![unhealthy]),
         }
     }
     folded
 }
 
-fn are_alike(one: &Ailing, other: &Ailing) -> bool {
+fn are_alike(one: &PartitionProblem, other: &PartitionProblem) -> bool {
     let set = |nodes: &[NodeId]| nodes.iter().copied().collect_btree::<BTreeSet<_>>();
-    let missing = |ailing: &Ailing| {
-        ailing
+    let missing = |unhealthy: &PartitionProblem| {
+        unhealthy
             .missing
             .iter()
             .copied()
@@ -77,7 +76,7 @@ fn are_alike(one: &Ailing, other: &Ailing) -> bool {
     };
     one.state == other.state
         && one.topic == other.topic
-        // A command is for one partition.
+        // A suggested command applies to one partition, so that partition needs its own row.
         && one.command.is_none()
         && other.command.is_none()
         && missing(one) == missing(other)
@@ -85,7 +84,7 @@ fn are_alike(one: &Ailing, other: &Ailing) -> bool {
         && set(&one.known.isr) == set(&other.known.isr)
 }
 
-/// Numbers in their order, as `0-16, 18`.
+/// Formats sorted partition numbers as ranges, such as `0-16, 18`.
 fn ranges(partitions: &[PartitionId]) -> String {
     let mut ranges: Vec<(i32, i32)> = Vec::new();
     for partition in partitions.iter().map(|partition| partition.get()) {
@@ -109,12 +108,12 @@ mod tests {
 
     use super::*;
 
-    fn ailing(topic: &str, partition: i32, replicas: [i32; 3]) -> Ailing {
+    fn unhealthy(topic: &str, partition: i32, replicas: [i32; 3]) -> PartitionProblem {
         let replicas = replicas.map(NodeId::new);
         let gone = NodeId::new(3);
         let isr = replicas.into_iter().filter(|node| *node != gone);
         let isr: Vec<_> = isr.collect();
-        Ailing {
+        PartitionProblem {
             state: State::UnderReplicated,
             topic: topic.to_owned(),
             partition: PartitionId::new(partition),
@@ -131,11 +130,11 @@ mod tests {
 
     #[test]
     fn what_partitions_of_a_topic_have_in_common_is_one_row() {
-        let mut all = vec![ailing("orders", 0, [1, 2, 3])];
+        let mut all = vec![unhealthy("orders", 0, [1, 2, 3])];
         let turned = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];
         let many = (0..=18).filter(|partition| *partition != 17);
-        all.extend(many.map(|at| ailing("__consumer_offsets", at, turned[at as usize % 3])));
-        let mut stuck = ailing("orders", 1, [1, 2, 3]);
+        all.extend(many.map(|at| unhealthy("__consumer_offsets", at, turned[at as usize % 3])));
+        let mut stuck = unhealthy("orders", 1, [1, 2, 3]);
         stuck.command = Some("elect".to_owned());
         all.push(stuck);
         expect![[r#"

@@ -1,7 +1,8 @@
-//! `chronik cluster recover`: makes the survivors of a lost majority the metadata quorum.
+//! `chronik cluster recover`: after a majority of the voters is lost, makes the surviving voters the new metadata
+//! quorum.
 //!
-//! It talks to one node and asks for no metadata, because that node may never have become ready.
-//! Absent: any check of its own; the broker refuses what is unsafe.
+//! The command connects to one node and sends no Metadata request, because that node may never have become ready.
+//! Absent: checks in the command itself; the broker refuses an unsafe recovery.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use super::{address, explain};
 /// How long the recovered quorum may take to elect a controller.
 const ELECTION_TIMEOUT_MS: i32 = 30_000;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Partitions that are listed without `--json`.
+/// The maximum number of partitions that are listed without `--json`.
 const LISTED_MAX: usize = 20;
 
 pub(super) fn command() -> Command {
@@ -74,7 +75,7 @@ async fn connect(target: &Target) -> Result<Connection, Failure> {
     Err(failure)
 }
 
-/// Shows the plan and returns if the operator accepts it.
+/// Shows the plan, and fails unless the operator accepts it.
 async fn confirm(survivor: &Connection) -> Outcome {
     let plan = request(survivor, true).await?;
     confirm::confirm(&to_text(&plan), "recover")?;

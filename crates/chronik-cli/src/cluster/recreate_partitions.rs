@@ -1,6 +1,6 @@
 //! `chronik cluster recreate-partitions`: gives up the records of partitions that have no replica left.
 //!
-//! Absent: any check of its own; the controller refuses a node that is running.
+//! Absent: checks in the command itself; the controller refuses the operation if a named node is running.
 
 use chronik_client::{Client, ClientOptions, Operation};
 use chronik_types::{ChronikVersion, NodeId};
@@ -67,7 +67,8 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         let plan = client.operate(&operation, true).await;
         let plan = plan.map_err(operate::explain)?;
         if plan.refusal.is_some() || plan.moves.is_empty() {
-            // There is nothing to confirm, so nothing may change even if the cluster has meanwhile.
+            // The operator confirms nothing here, so the command must change nothing, even if the cluster has changed
+            // since the plan was made.
             mode = Mode::DryRun;
         } else {
             let (table, count) = (moves_table(&plan.moves), plan.moves.len());
@@ -81,9 +82,10 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     operate::run(&client, &operation, mode, args.get_flag("json")).await
 }
 
-/// An old node that was only cut off takes its logs for moved ones, and deletes them.
+/// Warns of lost nodes that run an old release. If such a node was only disconnected, it assumes that its replicas were
+/// moved away and deletes their logs.
 async fn warn_of_old_nodes(client: &Client, lost: &[NodeId]) {
-    // The operation itself reports a cluster that does not respond.
+    // If the cluster does not respond, the operation itself reports the error.
     let Ok(state) = client.poll_operations(false).await else {
         return;
     };

@@ -1,8 +1,7 @@
-//! `chronik cluster status`: nodes, the quorum of the metadata log, and partitions that are not as they
-//! should be.
+//! `chronik cluster status`: shows the nodes, the metadata quorum and the unhealthy partitions.
 //!
-//! Ends with a failure when the cluster is not healthy, so that scripts can wait for it. Absent: what
-//! is within topics (`chronik topic describe`).
+//! The command fails if the cluster is not healthy, so that scripts can wait for a healthy cluster. Absent: details of
+//! topics (`chronik topic describe`).
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -25,11 +24,11 @@ use super::{address, explain_at, moves, partitions, words};
 use crate::json;
 use crate::time::rfc3339;
 
-/// Between two looks of `--watch`.
+/// The refresh interval of `--watch`.
 const WATCH: Duration = Duration::from_secs(2);
-/// Between two looks of `--wait-healthy`.
+/// The poll interval of `--wait-healthy`.
 const POLL: Duration = Duration::from_millis(250);
-/// Empties a terminal and begins at its top.
+/// Clears the terminal and moves the cursor to the top.
 const CLEAR: &[u8] = b"\x1b[2J\x1b[H";
 
 const HELP: &str = "\
@@ -124,8 +123,8 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     }
 }
 
-/// Shows the cluster until somebody has seen enough, which is no failure. What is being printed then is
-/// printed whole.
+/// Prints the status until SIGINT or SIGTERM, and then exits successfully. A signal never interrupts a status halfway
+/// through printing.
 async fn watch(looker: Looker<'_>) -> Outcome {
     let mut interrupt = signals(SignalKind::interrupt())?;
     let mut terminate = signals(SignalKind::terminate())?;
@@ -136,7 +135,7 @@ async fn watch(looker: Looker<'_>) -> Outcome {
     }
 }
 
-/// Ends only if nothing can be printed, or if TLS or the login fails.
+/// Prints the status repeatedly. Returns only if the output, the TLS handshake or the login fails.
 async fn show(mut looker: Looker<'_>) -> Outcome {
     let as_json = looker.args.get_flag("json");
     let mut out = Output::new();
@@ -173,7 +172,7 @@ async fn show(mut looker: Looker<'_>) -> Outcome {
     }
 }
 
-/// Looks again and again, over the same connections.
+/// Polls the cluster's status, and reuses its connections between polls.
 struct Looker<'a> {
     args: &'a ArgMatches,
     target: &'a Target,
@@ -200,7 +199,8 @@ impl Looker<'_> {
         };
         let mut overview = Overview::take(client, &self.target.addresses, words).await?;
         if self.args.contains_id("wait-healthy") {
-            // A rolling restart may be what replaces a certificate or an address.
+            // Findings must not block the wait, because the rolling restart may be the step that replaces a certificate
+            // or an address.
             for finding in &mut overview.reported.findings {
                 finding.severity = finding.severity.max(Severity::Warning);
             }
@@ -212,7 +212,7 @@ impl Looker<'_> {
         Ok(Seen(Status { overview, health }))
     }
 
-    /// The first look at a healthy cluster, or the last one in time.
+    /// Polls until the cluster is healthy. At the timeout, returns the result of the last completed poll.
     async fn wait_healthy(&mut self, patience: Duration) -> Result<Seen, Failure> {
         let deadline = Instant::now() + patience;
         let mut last = None;
@@ -220,7 +220,7 @@ impl Looker<'_> {
             let look = tokio::time::timeout_at(deadline, self.try_look()).await;
             match look {
                 Ok(Ok(seen)) if seen.0.health.is_good() => return Ok(seen),
-                // Waiting does not help with wrong credentials or a missing right.
+                // Waiting does not help with wrong credentials or a missing permission.
                 Ok(Err(error)) if advice::explain(&error).is_some() => {
                     return Err(self.explain(&error));
                 }
@@ -240,7 +240,7 @@ impl Looker<'_> {
     }
 }
 
-/// One that is gone shall not keep a status waiting for long.
+/// Client options with short timeouts, so that an unreachable node does not delay the status for long.
 fn impatient() -> ClientOptions {
     ClientOptions {
         connection: ConnectionOptions {
@@ -253,7 +253,7 @@ fn impatient() -> ClientOptions {
     }
 }
 
-/// A cluster and what to think of it.
+/// The state of a cluster and the assessment of its health.
 struct Seen(Status);
 
 impl Seen {
@@ -339,7 +339,7 @@ impl Seen {
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let rows = self.0.overview.nodes.iter().map(|(id, node)| {
             let replica = node.replica.as_ref();
-            // The controller hears itself.
+            // The controller has no time of last contact with itself.
             let others = replica.filter(|_| self.0.role(*id, node) != Some(CONTROLLER));
             let heard = others.and_then(|replica| replica.heard_ago);
             let clock = self.0.overview.clock_of(*id);
@@ -368,7 +368,7 @@ impl Seen {
     }
 }
 
-/// What operators have asked of a node.
+/// The modes that operators have set on a node: maintenance, drain or removal.
 fn mode(state: &NodeState) -> Option<String> {
     let modes = [state.maintenance.then_some("maintenance"), drain(state)];
     let modes: Vec<_> = modes.into_iter().flatten().collect();

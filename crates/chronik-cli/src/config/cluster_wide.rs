@@ -1,7 +1,7 @@
-//! `chronik config describe|set|unset`: settings that a cluster keeps, of a topic, one broker, all
-//! brokers or a group.
+//! `chronik config describe|set|unset`: the dynamic settings of a topic, one broker, all brokers or a group.
 //!
-//! A cluster keeps every setting that Kafka has, also those that do nothing here: both say so.
+//! A cluster stores every setting that Kafka has, including settings that have no effect in Chronik. `describe` and
+//! `set` point these out.
 
 use chronik_client::{Client, ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 use chronik_settings::{Scope, Setting, broker_setting_effect, without_effect};
@@ -232,7 +232,7 @@ pub(crate) async fn dry_run(
     )
 }
 
-/// A line for each value that was set and does nothing.
+/// Returns a warning for each setting that is set but has no effect.
 pub(crate) fn remarks(scope: Scope, changes: &[ConfigChange]) -> Vec<String> {
     let set = changes.iter().filter_map(|change| match change {
         ConfigChange::Set(name, _) => Some(name),
@@ -251,7 +251,7 @@ pub(crate) fn remarks(scope: Scope, changes: &[ConfigChange]) -> Vec<String> {
     set.filter_map(remark).collect()
 }
 
-/// Whether a setting is Chronik's alone, which no cluster keeps for its nodes.
+/// Whether a setting is a static, Chronik-only node setting, which the cluster metadata does not store.
 fn is_nodes_own(name: &str) -> bool {
     Setting::by_name(name).is_some() && broker_setting_effect(name).is_none()
 }

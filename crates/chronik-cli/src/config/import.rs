@@ -1,9 +1,8 @@
-//! `chronik config import`: a Kafka broker's `server.properties` as a TOML file of ours.
+//! `chronik config import`: converts a Kafka broker's `server.properties` to a Chronik TOML file.
 //!
-//! Prints TOML on standard output, and on standard error one line for every setting that is left
-//! out or changed on the way. Security settings stay as they are, passwords included.
-//! The result is validated as `chronik start` does it; after a failure nothing is printed.
-//! Absent: anything of a cluster's own, which `chronik config set` keeps.
+//! Prints the TOML on standard output, and one line for every skipped or changed setting on standard error. Security
+//! settings are copied unchanged, including passwords. The result is validated as in `chronik start`; if that fails, no
+//! TOML is printed. Absent: dynamic cluster-wide settings, which `chronik config set` stores.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +18,7 @@ use super::super::given::{self, Given, properties};
 use super::super::output::{Output, json_flag, note};
 use super::super::{Failure, Outcome};
 
-/// What a cluster needs and Kafka's file may not say.
+/// The settings that a Chronik cluster needs and that a Kafka file may lack. They can be passed as flags.
 const FLAGS: [&str; 4] = [
     "chronik.voters",
     "chronik.join",
@@ -66,15 +65,15 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     out.flush()
 }
 
-/// What becomes of a file.
+/// The result of converting a file.
 #[derive(Debug)]
 struct Imported {
     toml: String,
-    /// One line for each setting that is not in the file as it was.
+    /// One line for each setting that was skipped or changed.
     remarks: Vec<String>,
 }
 
-/// `flags` become part of the file. `secret` does not, and only counts for the validation.
+/// `flags` are written to the resulting file. `secret` is not written; it is only used for the validation.
 fn import(text: &str, flags: Given, secret: Given) -> Result<Imported, String> {
     let mut remarks = Vec::new();
     let given = properties::parse(text);
@@ -135,7 +134,7 @@ fn why_skipped(name: &str, value: &str) -> String {
     why.unwrap_or_else(|| "not a broker setting of Kafka 4.4".to_owned())
 }
 
-/// The value for a setting whose meaning differs from Kafka's, with a remark.
+/// Converts the value of a setting whose meaning differs from Kafka's, and adds a remark about the difference.
 fn adapt(name: &str, value: String, remarks: &mut Vec<String>) -> Result<String, String> {
     if value.contains("${") {
         return Err(format!(
@@ -163,7 +162,7 @@ fn adapt(name: &str, value: String, remarks: &mut Vec<String>) -> Result<String,
 fn to_toml(setting: &Setting, plain: String) -> String {
     match (setting.kind, plain.parse::<i64>()) {
         (Kind::Bool, _) => plain,
-        // TOML has no leading zeros.
+        // TOML does not allow leading zeros.
         (Kind::Int(..) | Kind::Optional(..), Ok(number)) => number.to_string(),
         _ => toml::Value::String(plain).to_string(),
     }

@@ -6,7 +6,7 @@ use chronik_settings::{InternalTls, NodeConfig, Voter};
 use chronik_types::SecurityProtocol;
 use chronik_types::words::{shell_word, span};
 
-/// Data directory, listeners, cluster membership and backup, a sentence each.
+/// Describes the data directory, the listeners, the cluster membership and the backup, in one sentence each.
 pub(super) fn of(config: &NodeConfig) -> String {
     let node = config.node_id;
     let mut text = format!(

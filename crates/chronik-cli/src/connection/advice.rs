@@ -1,4 +1,4 @@
-//! What to change after a failed TLS handshake, a failed login or a denied request.
+//! Advice on what to change after a failed TLS handshake, a failed login or a denied request.
 
 use chronik_client::{ClientError, SecurityError};
 use chronik_controller::table::NEEDS_READ;
@@ -6,7 +6,7 @@ use chronik_protocol::ApiKey;
 use chronik_types::ErrorCode;
 use chronik_types::words::shell_word;
 
-/// The error with advice, if it concerns security.
+/// Formats a security error with advice. Returns `None` for other errors.
 pub(crate) fn explain(error: &ClientError) -> Option<String> {
     match error.root() {
         root @ ClientError::Security { error, .. } => Some(
@@ -34,7 +34,8 @@ pub(crate) fn explain(error: &ClientError) -> Option<String> {
     }
 }
 
-/// As [`explain`], for a member of a group. It needs Read, also where the denied request needs only Describe.
+/// Like [`explain`], but for a group member. The advice names Read, which a member needs even if the denied request
+/// needs only Describe.
 pub(crate) fn explain_to_member(error: &ClientError, group: &str) -> Option<String> {
     let code = ErrorCode::GroupAuthorizationFailed;
     let advice = refusal(ApiKey::JoinGroup, group, code).filter(|_| error.code() == Some(code));
@@ -72,7 +73,7 @@ fn remedy(error: &SecurityError) -> Option<&'static str> {
         SecurityError::LoginRejected { user: None, .. } => {
             "check the token's expiry, issuer and audience"
         }
-        // Each source of tokens has its own advice.
+        // Each token source puts its own advice into the error.
         SecurityError::NoToken(_) => return None,
         SecurityError::InvalidServerSignature | SecurityError::Sasl(_) => {
             "check that the address belongs to your cluster"
@@ -96,7 +97,7 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
                 &format!("--transactional-id {}", shell_word(subject)),
             ));
         }
-        // The right to write to any topic includes the right to get a producer id.
+        // The permission to write to any topic includes the permission to get a producer id.
         ErrorCode::ClusterAuthorizationFailed if api == ApiKey::InitProducerId => {
             return Some(missing("write", "any topic", "--topic TOPIC"));
         }
@@ -111,7 +112,7 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
     };
     let topic = subject.rsplit_once('-').map_or(subject, |(topic, _)| topic);
     let name = match api {
-        // These name a partition.
+        // For these APIs, the subject of the error is a partition.
         ApiKey::Produce | ApiKey::Fetch | ApiKey::ListOffsets | ApiKey::DeleteRecords => topic,
         ApiKey::OffsetCommit
         | ApiKey::OffsetFetch
@@ -124,7 +125,7 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
             topic
         }
         ApiKey::OffsetCommit | ApiKey::ShareFetch | ApiKey::ShareAcknowledge => "",
-        // These name their group, whichever resource is denied.
+        // For these APIs, the subject of the error is the group, even if access to a topic was denied.
         ApiKey::ConsumerGroupHeartbeat
         | ApiKey::ConsumerGroupDescribe
         | ApiKey::ShareGroupHeartbeat
@@ -147,7 +148,8 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
     ))
 }
 
-/// A shell refuses the placeholder, so a pasted command cannot grant the right to a user of that name.
+/// Formats the advice for a missing ACL. `<PRINCIPAL>` is an error in a shell, so that a command pasted unchanged
+/// cannot grant the permission to a user named after the placeholder.
 fn missing(operation: &str, resource: &str, flag: &str) -> String {
     format!(
         "not authorized for {operation} on {resource}: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation {operation} {flag}`"

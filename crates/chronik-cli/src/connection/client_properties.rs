@@ -15,7 +15,8 @@ use super::secret;
 use super::settings::{self as s, Settings};
 use crate::usage;
 
-/// Properties that are one setting each; of two for the same setting, the later counts.
+/// The properties that map directly to one setting. If two properties map to the same setting, the later one in this
+/// list wins.
 const SETTINGS: [(&str, &str); 31] = [
     ("chronik.instance.credentials", s::AWS_INSTANCE),
     ("metadata.broker.list", s::BOOTSTRAP),
@@ -56,7 +57,7 @@ const SETTINGS: [(&str, &str); 31] = [
     ("ssl.cipher.suites", s::CIPHER_SUITES),
 ];
 
-/// The properties that [`translate`] reads by themselves.
+/// The properties that [`translate`] handles individually.
 const OTHER_PROPERTIES: [&str; 5] = [
     "sasl.jaas.config",
     "sasl.oauthbearer.token.endpoint.url",
@@ -65,14 +66,14 @@ const OTHER_PROPERTIES: [&str; 5] = [
     "enable.ssl.certificate.verification",
 ];
 
-/// The login of a schema registry. Each may also have the prefix `schema.registry.`.
+/// The properties for the login to a schema registry. Each may also have the prefix `schema.registry.`.
 const REGISTRY_LOGIN: [&str; 3] = [
     "basic.auth.user.info",
     "basic.auth.credentials.source",
     "bearer.auth.token",
 ];
 
-/// The properties of a schema registry's client that are one setting each, after `schema.registry.`.
+/// The schema registry properties that map directly to one setting, without their prefix `schema.registry.`.
 const REGISTRY_SETTINGS: [(&str, &str); 9] = [
     ("url", s::REGISTRY_URL),
     ("ssl.ca.location", s::REGISTRY_CA),
@@ -85,17 +86,17 @@ const REGISTRY_SETTINGS: [(&str, &str); 9] = [
     ("ssl.key.password", s::REGISTRY_KEY_PASSWORD),
 ];
 
-/// Properties that restrict a connection, and which this client does not apply.
+/// Properties that restrict a connection, but that this client does not apply.
 const UNSUPPORTED: [&str; 3] = [
     "ssl.crl.location",
     "ssl.engine.factory.class",
     "sasl.client.callback.handler.class",
 ];
 
-/// The classes of Amazon's library for IAM logins.
+/// The Java package of Amazon's library for IAM logins.
 const MSK_PACKAGE: &str = "software.amazon.msk.auth.iam.";
 
-/// `has_address` says whether the command names its brokers elsewhere.
+/// Reads the file. `has_address` is true if the command gets its bootstrap servers from another source.
 pub(super) fn read(path: &str, has_address: bool) -> Result<Settings, Failure> {
     let text = text_file::read(path, decode_config).map_err(usage)?;
     let invalid = |reason| usage(format!("{path}: {reason}"));
@@ -125,7 +126,7 @@ fn translate(given: &BTreeMap<String, String>) -> Result<Settings, String> {
     for (property, name) in SETTINGS {
         match get(property) {
             None | Some("") => {}
-            // librdkafka's word for the system's certificate authorities.
+            // In librdkafka, `probe` selects the system's certificate authorities.
             Some("probe") if name == s::CA => settings.set(s::TLS, "true"),
             Some("probe") if name == s::TOKEN_CA => {}
             Some(value) => settings.set(name, value),
@@ -169,7 +170,7 @@ fn translate(given: &BTreeMap<String, String>) -> Result<Settings, String> {
         .map_err(|failure| failure.message)
 }
 
-/// Nothing here fails, because most commands do not use the registry.
+/// Applies the schema registry properties. It never fails, because most commands do not use the registry.
 fn apply_registry(given: &BTreeMap<String, String>, settings: &mut Settings) {
     let get = |name: &str| {
         given
@@ -212,7 +213,7 @@ fn apply_registry(given: &BTreeMap<String, String>, settings: &mut Settings) {
     }
 }
 
-/// Reads `LoginModule required name="value" ...;`. An error never quotes the text.
+/// Parses `LoginModule required name="value" ...;`. An error never quotes the text, which may hold a password.
 fn apply_jaas(jaas: &str, settings: &mut Settings) -> Result<(), String> {
     const SYNTAX: &str = "sasl.jaas.config is not of the form `LoginModule required username=\"...\" password=\"...\";`";
     let tokens = jaas_tokens(jaas).ok_or(SYNTAX)?;
@@ -261,7 +262,8 @@ enum Token {
     Equals,
 }
 
-/// The tokens before the first `;`, without comments. `None` if a quotation or a comment does not end.
+/// Returns the tokens before the first `;`, without comments. Returns `None` if a quoted string or a comment is not
+/// terminated.
 fn jaas_tokens(mut text: &str) -> Option<Vec<Token>> {
     let mut tokens = Vec::new();
     loop {

@@ -1,4 +1,5 @@
-//! Logins at Amazon MSK with IAM: a presigned request of Signature Version 4, as `AWS_MSK_IAM` or as an OAuth token.
+//! IAM logins to Amazon MSK: a request presigned with Signature Version 4 is sent through `AWS_MSK_IAM` or as an OAuth
+//! token.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -41,7 +42,7 @@ impl fmt::Debug for Signer {
     }
 }
 
-/// Of a name such as `b-1.orders.abc123.c2.kafka.eu-central-1.amazonaws.com:9098`.
+/// Extracts the region from an address such as `b-1.orders.abc123.c2.kafka.eu-central-1.amazonaws.com:9098`.
 fn region_of(address: &str) -> Option<&str> {
     let (before, _) = address.split_once(".amazonaws.com")?;
     before.rsplit('.').next()
@@ -50,7 +51,7 @@ fn region_of(address: &str) -> Option<&str> {
 pub(super) fn signer(settings: &Settings) -> Result<Arc<Signer>, Failure> {
     let mut access = cloud_access(settings.is_on(AWS_INSTANCE));
     if let Some(profile) = settings.get(AWS_PROFILE) {
-        // In Amazon's library a named profile comes before the variables.
+        // In Amazon's library, a named profile takes precedence over the environment variables.
         let others = [
             "AWS_ACCESS_KEY_ID",
             "AWS_SECRET_ACCESS_KEY",
@@ -179,7 +180,7 @@ impl TokenSource for Signer {
 mod tests {
     use super::*;
 
-    /// The signatures are those of aws-msk-iam-sasl-signer-python for the same keys and time.
+    /// The expected signatures come from aws-msk-iam-sasl-signer-python, for the same keys and time.
     #[test]
     fn the_signature_is_that_of_amazons_signer() {
         for (token, signature) in [

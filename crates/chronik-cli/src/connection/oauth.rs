@@ -45,14 +45,15 @@ pub(super) fn token_file(path: &str) -> Result<Arc<dyn TokenSource>, Failure> {
 #[derive(Debug)]
 struct TokenFile {
     path: String,
-    /// Serves while the file is missing or empty, as it is when it is being replaced.
+    /// The last token that was read. It is used while the file is missing or empty, which happens while the file is
+    /// being replaced.
     latest: Mutex<Secret>,
 }
 
 impl TokenSource for TokenFile {
     fn token(&self) -> BoxFuture<'_, Result<Secret, TokenError>> {
         let mut latest = self.latest.lock();
-        // A pipe can be read only once.
+        // Only a regular file is read again, because a pipe can be read only once.
         if Path::new(&self.path).is_file()
             && let Ok(token) = read(&self.path)
         {

@@ -1,4 +1,4 @@
-//! The file of named connection settings. Only its owner can read it, and a write replaces it whole.
+//! The file of named connection settings. Only its owner can read it, and a write replaces the whole file.
 //!
 //! ```toml
 //! default = "prod"
@@ -27,7 +27,7 @@ use crate::{failure, usage};
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Profiles {
-    /// The profile of commands that name none.
+    /// The profile that a command uses if it names no profile.
     pub(crate) default: Option<String>,
     #[serde(default)]
     pub(crate) profiles: BTreeMap<String, Settings>,
@@ -43,7 +43,8 @@ impl Profiles {
     }
 
     pub(crate) fn load() -> Result<Self, Failure> {
-        // A service account often has a home directory that it cannot enter.
+        // A path that cannot be accessed counts as missing, because a service account often cannot enter its home
+        // directory.
         let Some(path) = Self::path().filter(|path| path.exists()) else {
             return Ok(Self::default());
         };

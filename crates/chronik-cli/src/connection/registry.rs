@@ -1,7 +1,7 @@
 //! Which schema registry a command uses, and how it logs in there.
 //!
-//! Keeps: the Kafka login and certificate go to a registry only if the user says so with
-//! `--registry-kafka-login`, or if the cluster names the registry and the way there is safe.
+//! Invariant: the Kafka login and certificate are sent to a registry only if the user passes `--registry-kafka-login`,
+//! or if the cluster names the registry and the connection to it is secure.
 
 mod discovery;
 
@@ -22,17 +22,17 @@ use super::settings::{self as s, Settings};
 use super::{Target, layered, oauth, secret};
 use crate::{failure, usage};
 
-/// Longer than a registry waits for a new leader.
+/// The timeout is longer than the time that a registry waits for a new leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The settings that describe a registry. `prefix` starts the names of their flags.
+/// The settings that describe a registry. `prefix` is the prefix of their flag names.
 pub(crate) struct RegistrySettings {
     settings: Settings,
     prefix: &'static str,
 }
 
 impl RegistrySettings {
-    /// Those of the connection options.
+    /// Reads the registry settings from the connection options.
     pub(crate) fn read(args: &ArgMatches) -> Result<Self, Failure> {
         layered(args).map(Self::new)
     }
@@ -42,7 +42,7 @@ impl RegistrySettings {
         Self { settings, prefix }
     }
 
-    /// Those of the `--source-` options, which inherit nothing from the connection options.
+    /// Reads the registry settings from the `--source-` options, which inherit nothing from the connection options.
     pub(crate) fn of_source(args: &ArgMatches, url: &str) -> Result<Self, Failure> {
         let mut settings = Settings::default();
         settings.set(s::REGISTRY_URL, url);
@@ -70,13 +70,15 @@ impl RegistrySettings {
         self.settings.get(s::REGISTRY_URL).is_some()
     }
 
-    /// Whether it is named for these commands. A client.properties may name it for an application.
+    /// Whether the registry is named for these commands. A URL in a client.properties does not count, because it may be
+    /// meant for an application.
     pub(crate) fn is_named_for_commands(&self) -> bool {
         let url = self.settings.get(s::REGISTRY_URL);
         url.is_some() && url != self.settings.get(s::REGISTRY_URL_IN_FILE)
     }
 
-    /// For a command that needs the cluster only to find the registry or for its login.
+    /// Connects to the registry, for a command that needs the cluster only to find the registry or to reuse the Kafka
+    /// login.
     pub(crate) async fn connect(&self, args: &ArgMatches) -> Result<Registry, Failure> {
         if self.is_named() && !self.settings.is_on(s::REGISTRY_KAFKA_LOGIN) {
             return self.open_named(None);
@@ -85,7 +87,7 @@ impl RegistrySettings {
         self.connect_beside(&target).await
     }
 
-    /// The named registry, or else that of the cluster.
+    /// Connects to the named registry, or else to the registry of the `target` cluster.
     pub(crate) async fn connect_beside(&self, target: &Target) -> Result<Registry, Failure> {
         let is_requested = self.settings.is_on(s::REGISTRY_KAFKA_LOGIN);
         if self.is_named() {
@@ -98,7 +100,8 @@ impl RegistrySettings {
             is_shared.then_some(&target.security),
         );
         let access = self.access(&Vec::from_iter(urls).join(","), shared)?;
-        // A changed port mapping can put another cluster's registry at such an address.
+        // Checks each registry's cluster id, because a changed port mapping can put another cluster's registry at a
+        // discovered address.
         let (mut own, mut reason) = (Vec::new(), String::new());
         for url in found.iter().map(|one| one.url.as_str()) {
             let registry = access.open(url)?;
@@ -124,7 +127,7 @@ impl RegistrySettings {
         }
     }
 
-    /// As [`Self::connect_beside`]; `None` if no registry is named and no broker has one.
+    /// Like [`Self::connect_beside`], but returns `None` if no registry is named and no broker runs one.
     pub(crate) async fn connect_if_present(
         &self,
         target: &Target,
@@ -259,12 +262,13 @@ fn renewed(tokens: Arc<dyn TokenSource>) -> Login {
     }))
 }
 
-/// An error as one line that says what to do.
+/// Formats an error as one line with advice.
 pub(crate) fn explain(error: RegistryError) -> Failure {
     failure(words(&error, "registry"))
 }
 
-/// As [`explain`], the words alone. `prefix` starts the names of the flags.
+/// Returns only the message of the failure that [`explain`] builds. `prefix` is the prefix of the flag names in the
+/// advice.
 pub(crate) fn words(error: &RegistryError, prefix: &str) -> String {
     let advice = match (error, error.code()) {
         _ if error.status() == Some(401) && prefix == "registry" => {

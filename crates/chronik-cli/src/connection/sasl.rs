@@ -53,7 +53,7 @@ pub(super) fn login(settings: &Settings) -> Result<Sasl, Failure> {
     }
 }
 
-/// The user name and the password, for which it prompts if necessary.
+/// Returns the user name and the password. Prompts for the password if the settings have none.
 pub(crate) fn credentials(settings: &Settings) -> Result<(String, Secret), Failure> {
     let user = settings.get(USERNAME);
     let user = user.ok_or_else(|| usage("a SASL login needs --sasl-username NAME, or a username in sasl.jaas.config of --command-config"))?;

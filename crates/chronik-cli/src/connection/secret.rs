@@ -1,4 +1,4 @@
-//! Reads passwords and tokens from files, variables and the terminal. No message repeats them.
+//! Reads passwords and tokens from files, environment variables and the terminal. No message ever contains a secret.
 
 use std::env::VarError;
 use std::io::{self, IsTerminal as _};
@@ -22,7 +22,7 @@ pub(super) fn warn_if_world_readable(path: &str) {
     }
 }
 
-/// The text of a file without a byte order mark and final line ends.
+/// Reads a secret from a file, without the byte order mark and trailing line breaks.
 pub(crate) fn from_file(path: &str) -> Result<Secret, Failure> {
     let text = text_file::read(path, decode_secret).map_err(usage)?;
     warn_if_world_readable(path);
@@ -45,7 +45,7 @@ pub(crate) fn from_variable(variable: &str) -> Result<Option<String>, Failure> {
     }
 }
 
-/// The secret that the settings have under `name`, or in the file under `file`.
+/// Reads the secret from the file that the setting `file` names, or else from the setting `name`.
 pub(super) fn from_settings(
     settings: &Settings,
     name: &str,
@@ -69,7 +69,7 @@ pub(crate) fn prompt(text: &str) -> Result<Option<Secret>, Failure> {
     }
 }
 
-/// The process's variables, among which a cloud's credentials are looked for.
+/// Collects the environment variables, in which cloud credentials are then looked up.
 pub(crate) fn cloud_access(allows_instance_credentials: bool) -> chronik_buckets::Access {
     let variables = std::env::vars_os();
     let variables =
@@ -80,7 +80,7 @@ pub(crate) fn cloud_access(allows_instance_credentials: bool) -> chronik_buckets
     }
 }
 
-/// The proxies of this process's environment.
+/// The proxies that this process's environment variables configure.
 #[must_use]
 pub fn proxies() -> chronik_http::Proxies {
     chronik_http::Proxies::of(&cloud_access(false).variables)

@@ -1,4 +1,4 @@
-//! The connection settings of one layer, by the names of their flags, and how layers combine.
+//! The connection settings of one layer, keyed by flag name, and the rules for combining layers.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +68,7 @@ pub(super) const REGISTRY_KEY: &str = "registry-key";
 pub(super) const REGISTRY_KEY_PASSWORD: &str = "registry-key-password";
 pub(super) const REGISTRY_STORE_PASSWORD: &str = "registry-keystore-password";
 
-/// Two ways to give one thing: a file, or its content.
+/// Pairs of settings that supply the same value: one names a file, and the other holds the content.
 const ALTERNATIVES: [[&str; 2]; 10] = [
     [REGISTRY_PASSWORD_FILE, REGISTRY_PASSWORD],
     [REGISTRY_TOKEN_FILE, REGISTRY_TOKEN],
@@ -84,7 +84,7 @@ const ALTERNATIVES: [[&str; 2]; 10] = [
 
 /// The settings that each supply an OAuth token.
 pub(super) const TOKEN_SOURCES: [&str; 4] = [TOKEN, TOKEN_FILE, TOKEN_URL, LOGIN_ISSUER];
-/// The settings of other kinds of login than `chronik login`.
+/// The settings that belong to logins other than `chronik login`.
 const OTHER_LOGINS: [&str; 7] = [
     MECHANISM,
     USERNAME,
@@ -96,16 +96,16 @@ const OTHER_LOGINS: [&str; 7] = [
 ];
 
 enum Kind {
-    /// A flag with a value, and the value's name.
+    /// A flag that takes a value. Holds the value's name for the help text.
     Text(&'static str),
     File,
     Switch,
-    /// Has no flag, because other users can read a command line.
+    /// A secret has no flag, because other users can read a command line.
     Secret,
 }
 
-/// Name, variable, kind and help of each setting but `--bootstrap` and those that only a
-/// client.properties has.
+/// The name, environment variable, kind and help text of each setting. Absent: `--bootstrap`, and the settings that
+/// only a client.properties can set.
 #[rustfmt::skip]
 const TABLE: [(&str, &str, Kind, &str); 35] = [
     (COMMAND_CONFIG, "CHRONIK_COMMAND_CONFIG", Kind::File, "A Kafka client.properties, for the Java client or librdkafka"),
@@ -145,7 +145,7 @@ const TABLE: [(&str, &str, Kind, &str); 35] = [
     (REGISTRY_KEY_PASSWORD, "CHRONIK_REGISTRY_KEY_PASSWORD", Kind::Secret, ""),
 ];
 
-/// The flags of the settings of the Kafka connection.
+/// The flags for the Kafka connection settings.
 pub(crate) fn options() -> impl Iterator<Item = Arg> {
     all_options().filter(|option| !is_of_registry(option.get_id().as_str()))
 }
@@ -167,7 +167,7 @@ pub(crate) fn login_options() -> impl Iterator<Item = Arg> {
     })
 }
 
-/// The flags of the settings of the schema registry, which only some commands have.
+/// The flags for the schema registry settings, which only some commands have.
 pub(crate) fn registry_options() -> impl Iterator<Item = Arg> {
     all_options().filter(|option| is_of_registry(option.get_id().as_str()))
 }
@@ -191,18 +191,19 @@ fn all_options() -> impl Iterator<Item = Arg> {
     })
 }
 
-/// Whether this variable is that of a connection setting.
+/// Whether this environment variable belongs to a connection setting.
 pub(crate) fn has_variable(name: &str) -> bool {
     TABLE.iter().any(|(_, variable, ..)| *variable == name)
 }
 
-/// Values by name. It has no `Debug`, because some are secret.
+/// The values of the settings, by name. It has no `Debug`, because some values are secret.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Settings(BTreeMap<String, String>);
 
 impl Settings {
-    /// The settings in the flags, or those in the variables. An empty value is none.
+    /// Reads the settings from the flags or from the environment variables, depending on `source`. An empty value
+    /// counts as unset.
     pub(crate) fn given(args: &ArgMatches, source: ValueSource) -> Result<Self, Failure> {
         let is_given = |name: &str| {
             args.try_contains_id(name).is_ok() && args.value_source(name) == Some(source)
@@ -237,7 +238,7 @@ impl Settings {
         self.get(name) == Some("true")
     }
 
-    /// Sets a value, which replaces the other way of giving it.
+    /// Sets a value, and removes its counterpart in `ALTERNATIVES`.
     pub(crate) fn set(&mut self, name: &str, value: &str) {
         let pair = ALTERNATIVES.iter().find(|pair| pair.contains(&name));
         self.remove(pair.map_or(&[], |pair| pair.as_slice()));
@@ -298,7 +299,8 @@ impl Settings {
         Ok(self)
     }
 
-    /// Applies a later layer. Another identity in it discards the credentials of the earlier one.
+    /// Applies a later layer. If that layer names a different identity, the credentials of the earlier layer are
+    /// discarded.
     pub(crate) fn overlay(&mut self, later: Self) {
         if let Some(protocol) = self.get(PROTOCOL).and_then(SecurityProtocol::parse) {
             self.set(PROTOCOL, later.extend(protocol).name());
@@ -341,13 +343,14 @@ impl Settings {
         }
     }
 
-    /// A registry's login never goes to another URL, and its password to no other user.
+    /// Ensures that a registry's login is never sent to another URL, and that its password is never used for another
+    /// user.
     fn forget_replaced_registry_login(&mut self, later: &Self) {
         let urls = |settings: &Self| settings.get(REGISTRY_URL).map(HttpTransport::parse_urls);
         let is_moved = match (urls(self), urls(later)) {
             (Some(Ok(own)), Some(Ok(named))) => !named.iter().all(|url| own.contains(url)),
             (Some(_), Some(_)) => true,
-            // These settings allow the Kafka login only for the registry of their cluster.
+            // The earlier layer allowed the Kafka login only for the registry of its own cluster.
             (None, Some(_)) if self.get(BOOTSTRAP).is_some() => {
                 self.remove(&[REGISTRY_KAFKA_LOGIN]);
                 false
@@ -374,7 +377,8 @@ impl Settings {
         }
     }
 
-    /// Another cluster's ids mean other schemas.
+    /// Discards the registry settings if `profile` names another cluster, because the same ids refer to different
+    /// schemas there.
     pub(super) fn forget_registry_of_other_cluster(&mut self, profile: &Self) {
         if (self.get(BOOTSTRAP).zip(profile.get(BOOTSTRAP)))
             .is_some_and(|(own, other)| own != other)
@@ -393,7 +397,7 @@ impl Settings {
         }
     }
 
-    /// The first name that is not a setting of a profile.
+    /// Returns the first name that is not a valid profile setting.
     pub(super) fn unknown_name(&self) -> Option<&str> {
         let mut names = self.0.keys().map(String::as_str);
         names.find(|name| {
@@ -406,7 +410,7 @@ impl Settings {
         self.0.keys().any(|name| is_secret(name))
     }
 
-    /// The names and values, without the text of secrets.
+    /// Returns the names and values for display, with secrets hidden.
     pub(crate) fn displayed(&self) -> BTreeMap<&str, &str> {
         let shown = self.0.iter().map(|(name, value)| match is_secret(name) {
             true => (name.as_str(), "[hidden]"),
@@ -421,7 +425,7 @@ fn is_secret(name: &str) -> bool {
     rows.any(|row| row.0 == name && matches!(row.2, Kind::Secret))
 }
 
-/// Removes the listener name that Kafka's clients allow before an address, and ignore.
+/// Removes the listener name from an address. Kafka's clients allow such a prefix and ignore it.
 pub(crate) fn without_listener_name(address: &str) -> String {
     match address.trim().split_once("://") {
         Some((_, address)) => address.trim_end_matches('/').to_owned(),

@@ -1,4 +1,4 @@
-//! Walks every command and flag: only those that name a cluster take a command away from its profile.
+//! Tries every flag of every command, to check that only the flags that name a cluster override the profile's cluster.
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
@@ -11,7 +11,7 @@ profiles.main.bootstrap = "main.example:9092"
 profiles.named.bootstrap = "named.example:9092"
 "#;
 
-/// Every argument accepts one of these, or one of its possible values.
+/// Every argument accepts one of these values, or one of the possible values that it declares.
 const VALUES: [&str; 11] = [
     "1",
     "100",
@@ -26,7 +26,7 @@ const VALUES: [&str; 11] = [
     "producer_byte_rate=1",
 ];
 
-/// The words of each command that connects to a cluster.
+/// Lists each command that connects to a cluster, with its path of subcommand names.
 fn commands(command: &Command) -> Vec<(Vec<&str>, &Command)> {
     if command.get_arguments().any(|arg| arg.get_id() == BOOTSTRAP) {
         return vec![(Vec::new(), command)];
@@ -42,7 +42,7 @@ fn commands(command: &Command) -> Vec<(Vec<&str>, &Command)> {
 fn parse(command: &Command, flag: &Arg, more: &[&str]) -> ArgMatches {
     let name = format!("--{}", flag.get_long().unwrap());
     let possible = flag.get_possible_values();
-    // These two are checked only after parsing.
+    // These two flags are validated only after parsing, so they need a valid value.
     let own = match name.as_str() {
         "--security-protocol" => Some("SSL"),
         "--sasl-mechanism" => Some("PLAIN"),

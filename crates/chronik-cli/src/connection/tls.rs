@@ -45,7 +45,7 @@ pub(super) fn config(settings: &Settings) -> Result<Arc<ClientConfig>, Failure> 
     config.map_err(|error| usage(with_flag_names(error.to_string(), settings)))
 }
 
-/// The errors name Kafka's properties, which fits only a client.properties.
+/// Replaces Kafka's property names in an error with flag names, unless the settings come from a client.properties.
 fn with_flag_names(message: String, settings: &Settings) -> String {
     if settings.get(s::COMMAND_CONFIG).is_some() {
         return message;

@@ -1,8 +1,8 @@
 //! `--last N`: the newest records of several partitions.
 //!
-//! Compaction and transactions leave gaps in the offsets, so each partition is read backwards in
-//! growing ranges until it has given N records. Timestamps decide between partitions; within a
-//! partition the offsets do.
+//! Compaction and transactions leave gaps in the offsets, so each partition is read backwards in growing ranges until
+//! it has yielded N records. Records of different partitions are ordered by timestamp, and records of one partition by
+//! offset.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -14,13 +14,13 @@ use chronik_types::{Offset, PartitionId};
 
 use super::selection::Selection;
 
-/// Bounds the memory: this many times N records are held at once.
+/// The number of partitions that are read together. It limits the memory to N records for each of them.
 const PARTITIONS_AT_ONCE: usize = 16;
 
 /// A partition and the offsets that it holds.
 pub(super) type Bounds = (String, PartitionId, Range<Offset>);
 
-/// The newest `count` records that match, the oldest first.
+/// Returns the newest `count` matching records, oldest first.
 pub(super) async fn newest(
     client: &Client,
     partitions: &[Bounds],
@@ -87,7 +87,7 @@ async fn tails(
     }
 }
 
-/// Takes the newest record of any list, `count` times.
+/// Merges the lists into their newest `count` records, oldest first.
 fn merge(mut lists: Vec<VecDeque<FetchedRecord>>, count: usize) -> VecDeque<FetchedRecord> {
     let mut merged = VecDeque::new();
     while merged.len() < count {

@@ -27,7 +27,7 @@ use super::Plan;
 use super::printer::Printer;
 use crate::failure;
 
-/// Short, because the next run waits this long for a member that was killed.
+/// The session timeout is short, because the next run waits this long for a member that was killed.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The group leader checks for new partitions after this many heartbeats.
@@ -35,7 +35,7 @@ const HEARTBEATS_PER_REFRESH: u32 = 5;
 /// Kafka's `max.poll.interval.ms`: a member whose output is blocked for longer lets its session expire.
 const BLOCKED_MAX: Duration = Duration::from_secs(300);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// For the last commit, and again for leaving.
+/// The timeout for the last commit, and separately for leaving the group.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Member {
@@ -45,11 +45,10 @@ pub(super) struct Member {
     stop: Stop,
     options: FetcherOptions,
     assignment: Option<Assignment>,
-    /// The committed offset and the position of each partition when its assignment ended. With a slow
-    /// reader of the output, a rebalance can come before a commit; without this, the same records could
-    /// be printed for ever.
+    /// The committed offset and the position of each partition when its assignment ended. If the output is read slowly,
+    /// a rebalance can happen before a commit; without these positions, the same records could be printed forever.
     printed: BTreeMap<(String, PartitionId), (Option<Offset>, Offset)>,
-    /// When the current run of failures began.
+    /// The time of the first of the current consecutive failures.
     failing_since: Option<Instant>,
 }
 
@@ -58,7 +57,7 @@ struct Assignment {
     partitions: Vec<(String, PartitionId)>,
     fetcher: Fetcher,
     committed: GroupOffsets,
-    /// The partitions of each topic when this member assigned them as the group leader.
+    /// The partition count of each topic at the time when this member, as the group leader, computed the assignment.
     counts: BTreeMap<String, usize>,
 }
 
@@ -177,11 +176,12 @@ impl Member {
                         printed?;
                         continue;
                     }
-                    // The flush below waits for the record's schema, and sends heartbeats.
+                    // The flush below waits for the record's schema, and sends heartbeats meanwhile.
                     _ = ticks.tick() => false,
                 },
                 Some(Ok(None)) => break,
-                // Retention has overtaken this member; joining again finds the new start.
+                // Retention has deleted the records at this member's position. Rejoining finds the new log start
+                // offset.
                 Some(Err(ClientError::OffsetOutOfRange { .. })) => true,
                 Some(Err(error)) => return Err(error.into()),
             };
@@ -215,7 +215,8 @@ impl Member {
             .await?;
         let committed = loop {
             match self.membership.fetch_offsets(coordinator, &own).await {
-                // An open transaction holds an offset. Joining again would rebalance the group.
+                // An open transaction has a pending offset commit. Retries here, because rejoining would rebalance the
+                // group.
                 Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) => {
                     self.membership
                         .heartbeat(coordinator, generation.id)
@@ -323,13 +324,13 @@ impl Member {
             });
         }
         if self.membership.member_id().is_some() {
-            // After a failure the session expires by itself.
+            // If leaving fails, the session expires by itself.
             let _ = timeout(CLOSE_TIMEOUT, self.leave()).await;
         }
         outcome
     }
 
-    /// Uses new connections, because a cancelled JoinGroup may block the old one.
+    /// Leaves the group over new connections, because a cancelled JoinGroup may still block the old connection.
     async fn leave(&self) -> Result<(), ClientError> {
         let client = self.client.with_own_connections();
         let coordinator = self.membership.connect(&client).await?;
@@ -359,7 +360,8 @@ impl Assignment {
     }
 }
 
-/// A wait for the output, which pauses for heartbeats during its first [`BLOCKED_MAX`].
+/// A wait for the output to be written. During its first [`BLOCKED_MAX`], the wait is interrupted regularly for
+/// heartbeats.
 struct Flush {
     heartbeats_until: Instant,
 }
@@ -371,7 +373,7 @@ impl Flush {
         }
     }
 
-    /// False once everything is written.
+    /// Flushes the output. Returns `true` if a heartbeat is due first, and `false` once everything is written.
     async fn needs_heartbeat(&self, printer: &mut Printer) -> Result<bool, Failure> {
         tokio::select! {
             flushed = printer.flush() => flushed.map(|()| false),

@@ -17,7 +17,7 @@ use super::super::output::{Output, json_line};
 use super::super::{Failure, Outcome};
 use super::selection::Selection;
 
-/// No further record is fetched while this much output waits.
+/// No further record is fetched while this much output is waiting to be written.
 const BUFFER_BYTES: usize = 1 << 16;
 
 enum Style {
@@ -30,13 +30,14 @@ pub(super) struct Printer {
     pub(super) selection: Selection,
     style: Style,
     null: String,
-    /// A record that waits for its schemas. A group may commit it, so every flush prints it first.
+    /// A record that is waiting for its schemas. A group member may commit its offset, so every flush prints this
+    /// record first.
     decoding: Option<BoxFuture<'static, (FetchedRecord, Decodings)>>,
     /// Output that is not being written yet.
     buffer: Vec<u8>,
-    /// The write of the output before `buffer`.
+    /// The write in progress, whose bytes precede `buffer`.
     writing: Option<JoinHandle<Outcome>>,
-    /// `--count`
+    /// The value of `--count`.
     limit: Option<u64>,
     pub(super) printed: u64,
 }
@@ -80,12 +81,12 @@ impl Printer {
         self.limit.is_some_and(|limit| self.printed >= limit)
     }
 
-    /// How many records are left of `--count`.
+    /// The number of records still needed to reach `--count`.
     pub(super) fn remaining(&self) -> Option<u64> {
         self.limit.map(|limit| limit.saturating_sub(self.printed))
     }
 
-    /// Adds a record to the buffer, if it matches. If this is cancelled, the next flush does it.
+    /// Adds a record to the buffer if it matches. If this future is cancelled, the next flush adds the record.
     pub(super) async fn print(&mut self, record: FetchedRecord) -> Outcome {
         if !self.selection.has_decoder() {
             return self.append(&record, &Decodings::default());
@@ -124,14 +125,14 @@ impl Printer {
         Ok(())
     }
 
-    /// Waits until everything is written. It may be cancelled, and so may the methods below.
+    /// Waits until everything is written. This method and the methods below are cancel-safe.
     pub(super) async fn flush(&mut self) -> Outcome {
         self.finish_decoding().await?;
         self.start_write().await?;
         self.finish_write().await
     }
 
-    /// The fetcher's next record. Flushes the output before it waits.
+    /// Returns the fetcher's next record. Flushes the output before waiting for one.
     pub(super) async fn next(
         &mut self,
         fetcher: &mut Fetcher,
@@ -177,7 +178,7 @@ impl Printer {
         });
         self.writing = None;
         if written.is_err() {
-            // Later output would follow a gap.
+            // Discards the buffer, because writing it after a failed write would leave a gap in the output.
             self.buffer.clear();
         }
         written

@@ -19,7 +19,7 @@ use crate::connection::Target;
 use crate::output::{note, printable};
 use crate::{Failure, Outcome};
 
-/// How many different reasons for undecoded records are reported.
+/// The maximum number of distinct reasons that are reported for records that could not be decoded.
 const REASONS_MAX: usize = 100;
 
 pub(super) fn options() -> [Arg; 8] {
@@ -73,9 +73,10 @@ pub(super) struct Selection {
     value: Option<Encoding>,
     decoder: Option<Arc<LazyDecoder>>,
     has_read: bool,
-    /// Whether the output shows what the schemas make of the records. The selection always uses that.
+    /// Whether the output shows the records decoded with their schemas. Filters and searches always use the decoded
+    /// form.
     prints_decoded: bool,
-    /// The reasons that have been reported for keys and values that were not decoded.
+    /// The reasons for decoding failures that have already been reported.
     reasons: BTreeSet<String>,
 }
 
@@ -122,7 +123,7 @@ impl Selection {
         self.decoder.is_some()
     }
 
-    /// The record with what its schemas make of it. It waits only for a schema that is not cached.
+    /// Returns the record together with its decoded key and value. It waits only if a schema is not cached.
     pub(super) fn decode(
         &self,
         record: FetchedRecord,
@@ -147,7 +148,7 @@ impl Selection {
         self.filter.matches(&record) && self.search.matches(&record)
     }
 
-    /// A filter would otherwise skip such a record silently.
+    /// Warns of a key or value that could not be decoded, because a filter would otherwise skip the record silently.
     fn report_undecoded(&mut self, record: &Record<'_>) {
         for (part, decoding) in [
             ("key", record.key_decoding()),
@@ -190,7 +191,8 @@ impl Selection {
         }
     }
 
-    /// The record with the text of the parts that have an encoding or a schema id; `None` if no part has one.
+    /// Returns a copy of the record in which the key and value are replaced by their decoded text, if they have an
+    /// encoding or a schema id. Returns `None` if neither has one.
     pub(super) fn as_text(
         &self,
         record: &FetchedRecord,
@@ -212,7 +214,8 @@ impl Selection {
         Some(decoded)
     }
 
-    /// A misspelt field matches nothing, which would look like a correct result.
+    /// Reports filter fields that no record had, because a misspelt field matches nothing, which would look like a
+    /// correct result.
     pub(super) fn note_missing_fields(&self) {
         let missing = self.filter.missing_fields().join(", ");
         if self.has_read && !missing.is_empty() {
@@ -224,8 +227,8 @@ impl Selection {
     }
 }
 
-/// Unless it is connected already, looks for the registry at the first record that may have a schema id, so that
-/// other topics never wait for it.
+/// A decoder that, unless already connected, connects to the registry at the first record that may have a schema id.
+/// Topics without schemas therefore never wait for the registry.
 struct LazyDecoder {
     target: Target,
     connected: OnceCell<Result<Decoder, Failure>>,

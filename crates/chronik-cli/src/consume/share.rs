@@ -20,13 +20,13 @@ use crate::failure;
 
 /// Kafka's default `max.poll.records`.
 const RECORDS_PER_POLL: u32 = 500;
-/// For the last acknowledgements, and again for leaving.
+/// The timeout for the last acknowledgements, and separately for leaving the group.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct ShareMember {
     consumer: ShareConsumer,
     group: String,
-    /// The records of the last poll that the printer has, and that are not accepted yet.
+    /// The number of records from the last poll that were passed to the printer and are not accepted yet.
     unflushed: usize,
 }
 
@@ -52,7 +52,7 @@ impl ShareMember {
             }
             for record in polled.map_err(|error| self.explain(error))? {
                 if !printer.is_done() {
-                    // If this is cancelled, the last flush prints the record.
+                    // The record is counted first, because the final flush still prints it if `print` is cancelled.
                     self.unflushed += 1;
                     printer.print(record).await?;
                 }

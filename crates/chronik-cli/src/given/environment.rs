@@ -1,8 +1,7 @@
 //! Settings in `CHRONIK_*` variables, and in the `KAFKA_*` variables of Kafka's container image.
 //!
-//! A variable that names no setting stops a node only if it was meant to restrict access: Kubernetes
-//! injects some for every Service.
-//! Warnings name variables and never repeat their values.
+//! An unknown variable stops a node only if it was meant to restrict access, because Kubernetes injects variables with
+//! these prefixes for every Service. Warnings name variables, but never show their values.
 
 mod escapes;
 mod image;
@@ -17,7 +16,7 @@ pub(super) use self::image::add_image_stores;
 use super::super::connection;
 use super::{Given, kafka};
 
-/// Variables that are not settings of a node, without their prefix.
+/// The `CHRONIK_*` variables that are not node settings, without their prefix.
 const OTHERS: [&str; 6] = [
     "CONFIG",
     "BOOTSTRAP",
@@ -27,7 +26,7 @@ const OTHERS: [&str; 6] = [
     "SOURCE_TOKEN",
 ];
 
-/// The settings among these variables.
+/// Extracts the settings from these variables.
 pub(super) fn read(
     variables: impl IntoIterator<Item = (OsString, OsString)>,
     warnings: &mut Vec<String>,
@@ -56,7 +55,7 @@ pub(super) fn read(
             (name, Source::Environment)
         } else if let Some(suffix) = variable.strip_prefix("KAFKA_") {
             let name = kafka_name(suffix);
-            // An empty value turns this check off. For other settings it stands for "not set".
+            // An empty value turns host name verification off. For every other setting, it means "not set".
             let is_unset =
                 value.is_empty() && !name.ends_with("ssl.endpoint.identification.algorithm");
             if is_unset || !kafka::is_known(&name) {
@@ -84,24 +83,25 @@ pub(super) fn read(
     Ok(given)
 }
 
-/// Whether Kubernetes or Docker makes variables of this shape. No setting's name has these words.
+/// Whether a variable looks like a service link that Kubernetes or Docker injects. No setting's name contains these
+/// words.
 fn is_service_link(variable: &str) -> bool {
     let has_port = variable.split('_').any(|word| word == "PORT");
     variable.ends_with("_SERVICE_HOST") || (has_port && !variable.contains("_LISTENER_NAME_"))
 }
 
-/// What follows `CHRONIK_` in the variable of a setting.
+/// Returns the part of a setting's variable name that follows `CHRONIK_`.
 fn suffix_of(name: &str) -> String {
     let name = name.strip_prefix("chronik.").unwrap_or(name);
     name.replace(['.', '-'], "_").to_uppercase()
 }
 
-/// The setting that Kafka's image makes of what follows `KAFKA_`.
+/// Converts the part of a variable name after `KAFKA_` to a setting name, as Kafka's image does.
 fn kafka_name(suffix: &str) -> String {
     if suffix == "LOG4J_ROOT_LOGLEVEL" {
         return "chronik.log.level".to_owned();
     }
-    // Not of Kafka's own image, but of many compose files.
+    // Kafka's own image does not have this variable, but many compose files use it.
     if suffix == "CREATE_TOPICS" {
         return "chronik.create.topics".to_owned();
     }
@@ -109,7 +109,7 @@ fn kafka_name(suffix: &str) -> String {
     name.replace("...", "-").replace("..", "_")
 }
 
-/// What to say about an unknown `CHRONIK_*` variable that was probably meant as a setting.
+/// Returns advice for an unknown `CHRONIK_*` variable that was probably meant as a setting.
 fn advice(suffix: &str) -> Option<String> {
     if OTHERS.contains(&suffix) || connection::has_variable(&format!("CHRONIK_{suffix}")) {
         return None;

@@ -8,7 +8,7 @@ use chronik_settings::Source;
 use super::{Given, properties};
 use crate::text_file;
 
-/// The settings of a file, under the names that it uses.
+/// The settings of a file, under the names that the file uses.
 #[derive(Default)]
 pub(super) struct ConfigFile {
     pub(super) given: Given,
@@ -16,8 +16,8 @@ pub(super) struct ConfigFile {
 }
 
 impl ConfigFile {
-    /// The extension decides the format, and without a known one the content does. In TOML, dots in
-    /// names may be written as dotted keys or as tables.
+    /// Reads the file. A known extension decides the format; otherwise the content does. In TOML, dots in names may be
+    /// written as dotted keys or as tables.
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let shown = path.display();
         let text = text_file::read(path, decode_config)?;
@@ -58,8 +58,8 @@ impl ConfigFile {
     }
 }
 
-/// Whether a text that is no TOML is a file of Java properties: texts without quotes, and nothing
-/// that only TOML has.
+/// Whether a text that is not valid TOML is a Java properties file: it has unquoted string values, and no syntax that
+/// only TOML has.
 fn is_properties(text: &str) -> bool {
     let mut has_bare_text = false;
     let lines = text.lines().map(str::trim);

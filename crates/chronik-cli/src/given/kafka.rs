@@ -1,7 +1,7 @@
 //! Translates the settings that Kafka names or models differently: aliases, listeners and the quorum.
 //!
-//! `start`, `config check` and `config import` share it. A listener that Kafka reserves for
-//! controllers never serves clients, and a member of a cluster never becomes a cluster of its own.
+//! `start`, `config check` and `config import` share this translation. A listener that Kafka reserves for controllers
+//! never serves clients, and a member of a cluster never becomes a single-node cluster.
 
 use chronik_settings::{
     Endpoint, RENAMED, SETTINGS, Setting, Source, broker_setting_effect, is_kept_by_cluster,
@@ -19,7 +19,7 @@ const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 const ZOOKEEPER: &str = "zookeeper.connect";
-/// The names, other than those of [`RENAMED`], that a translation removes.
+/// The names that the translation removes, in addition to the names in [`RENAMED`].
 const TRANSLATED: [&str; 8] = [
     "log.dir",
     internal_security::INTER_BROKER_LISTENER,
@@ -32,16 +32,16 @@ const TRANSLATED: [&str; 8] = [
 ];
 const NAME_THE_CLUSTER: &str = "pass --voters ID@HOST:PORT,... with the nodes that form the cluster, or --join and --internal-listen to add this node to a running one";
 
-/// What the settings are for.
+/// The purpose of a translation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// A node that runs with them.
+    /// The settings start a node.
     Start,
-    /// A new file: every conversion gets a remark.
+    /// The settings are written to a new file, and every conversion gets a remark.
     Import,
 }
 
-/// Settings during their translation.
+/// The state of a translation in progress.
 pub(crate) struct Translation<'a> {
     pub(crate) given: Given,
     pub(crate) purpose: Purpose,
@@ -51,7 +51,7 @@ pub(crate) struct Translation<'a> {
 }
 
 impl Translation<'_> {
-    /// The same configuration in a node's own settings, or why there is none.
+    /// Returns the equivalent configuration in Chronik's settings, or the reason why there is no equivalent.
     pub(crate) fn run(mut self) -> Result<Given, String> {
         self.aliases()?;
         let lacks_role = |role: &str| {
@@ -100,14 +100,14 @@ impl Translation<'_> {
         self.get(name).map_or("", |(value, _)| value)
     }
 
-    /// Adds a setting that no source has.
+    /// Adds a setting unless a source already sets it.
     fn set_default(&mut self, name: &str, value: String, source: Source) {
         if self.text(name).is_empty() {
             self.given.push((name.to_owned(), value, source));
         }
     }
 
-    /// Records a conversion that loses nothing.
+    /// Records a remark about a lossless conversion, which only an import reports.
     fn note(&mut self, remark: String) {
         if self.purpose == Purpose::Import {
             self.remarks.push(remark);
@@ -136,7 +136,7 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// A configuration for Kafka that advertises an address relies on Kafka's default listeners.
+    /// Adds Kafka's default listeners, because a Kafka configuration that advertises an address relies on them.
     fn default_listeners(&mut self) {
         let (listeners, source) = match self.get(ADVERTISED).or_else(|| self.get(VOTERS)) {
             // Kafka's image listens on every interface at the advertised ports.
@@ -271,7 +271,7 @@ impl Translation<'_> {
         let Some((listener, own)) = controller.zip(Endpoint::parse(own).ok()) else {
             return Ok(());
         };
-        // By default a voter listens at its own entry.
+        // By default, a voter listens on the address of its own entry in the voter list.
         if listener.port != own.port || !(listener.is_wildcard() || listener.host == own.host) {
             let advertised = own.address().to_ascii_lowercase();
             self.set_default("chronik.internal.listener", listener.address(), source);
@@ -281,7 +281,7 @@ impl Translation<'_> {
     }
 }
 
-/// Every name that a node reads, as a setting or to translate it.
+/// Every setting name that a node reads, either directly or through a translation.
 pub(super) fn known_names() -> impl Iterator<Item = &'static str> {
     let settings = SETTINGS.iter().map(|setting| setting.name);
     settings
@@ -294,7 +294,7 @@ pub(crate) fn is_known(name: &str) -> bool {
     known_names().any(|known| known == name) || Setting::find(name).is_some()
 }
 
-/// For a name that a node does not read: why it matters, if it does.
+/// Returns a warning for a name that a node does not read, or `None` if ignoring the name needs no specific warning.
 pub(crate) fn warning(name: &str) -> Option<String> {
     if is_kept_by_cluster(name) {
         return Some(format!(
@@ -316,7 +316,8 @@ pub(crate) fn items(list: &str) -> impl Iterator<Item = &str> {
         .filter(|item| !item.is_empty())
 }
 
-/// Any negative time means "unlimited" in Kafka.
+/// Converts a value to a smaller unit. A negative value becomes -1, because any negative time means "unlimited" in
+/// Kafka.
 fn multiply(name: &str, value: &str, factor: i64) -> Result<String, String> {
     let number = without_unit(name, value)?.parse::<i64>();
     let product = match number.map_err(|_| "must be an integer")? {

@@ -10,7 +10,7 @@ const NAME: &str = "chronik.node.id.from.hostname";
 
 /// Adds `node.id`, and `chronik.join` for a node that is not a voter.
 pub(super) fn apply(given: &mut Given, host: &str) -> Result<(), String> {
-    // An invalid value is reported with all the others.
+    // An invalid value counts as false here, and is reported later with all other invalid settings.
     let is_true = |text: &str| {
         Setting::by_name(NAME).is_some_and(|row| row.normalize(text).as_deref() == Ok("true"))
     };
@@ -47,7 +47,7 @@ fn get<'a>(given: &'a Given, name: &str) -> Option<(&'a str, Source)> {
     found.map(|(_, value, source)| (value.as_str(), *source))
 }
 
-/// The number after the last hyphen of the first label.
+/// Returns the number after the last hyphen in the host name's first label.
 fn ordinal(host: &str) -> Option<i32> {
     let (_, digits) = host.split('.').next()?.rsplit_once('-')?;
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());

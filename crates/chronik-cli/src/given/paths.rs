@@ -1,4 +1,4 @@
-//! Paths that no shell has expanded: those in files, in variables and after `--flag=`.
+//! Expands the paths that no shell has expanded: paths in files, in environment variables and after `--flag=`.
 //!
 //! A data directory that already exists under the literal name stays in use, because a node must not
 //! start empty next to its data.
@@ -11,7 +11,7 @@ use chronik_types::CollectBTree;
 
 use super::Given;
 
-/// Replaces the effective value of every path setting with the path that it means.
+/// Replaces the effective value of every path setting with its expanded path.
 pub(super) fn expand_all(given: &mut Given, warnings: &mut Vec<String>) -> Result<(), String> {
     let is_path = |name: &String| Setting::find(name).is_some_and(|row| row.kind == Kind::Path);
     let names = given.iter().map(|(name, ..)| name.clone());
@@ -41,7 +41,7 @@ pub(super) fn expand_all(given: &mut Given, warnings: &mut Vec<String>) -> Resul
     Ok(())
 }
 
-/// The one entry of `log.dirs`, which is a list in Kafka.
+/// Returns the only entry of `log.dirs`, which is a list in Kafka.
 fn only_directory(list: &str) -> Result<&str, String> {
     let mut directories = super::kafka::items(list);
     match (directories.next(), directories.next()) {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// Comments, `=`, `:` or white space after the name, continued lines, escapes, and any line end. The
-/// last value of a name counts. Values are trimmed, as Kafka does.
+/// Parses a properties file. Supports comments, `=`, `:` or white space after the name, continued lines, escapes, and
+/// any line ending. The last value of a name wins. Values are trimmed, as in Kafka.
 pub(crate) fn parse(text: &str) -> BTreeMap<String, String> {
     let mut given = BTreeMap::new();
     // Files that were concatenated have a byte order mark in the middle.
@@ -26,7 +26,7 @@ pub(crate) fn parse(text: &str) -> BTreeMap<String, String> {
     given
 }
 
-/// One value as [`parse`] reads it, except that a line break without a backslash stays in it.
+/// Parses one value as [`parse`] does, except that a line break without a backslash is kept.
 pub(crate) fn parse_value(text: &str) -> String {
     let (mut joined, mut is_continued) = (String::new(), false);
     for line in text.lines() {
@@ -50,8 +50,8 @@ pub(crate) fn continues(line: &str) -> bool {
     line.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1
 }
 
-/// Refuses a PEM value whose lines are not continued. Its lines would be reported as unknown names,
-/// and they may be a private key.
+/// Rejects a PEM value whose lines are not continued with a backslash. Otherwise its lines, which may be a private key,
+/// would be printed as unknown setting names.
 pub(crate) fn check_pem_values<'a>(
     mut names: impl Iterator<Item = &'a String>,
 ) -> Result<(), String> {

@@ -1,6 +1,6 @@
-//! Finds data in a directory that the system empties, such as Kafka's default `log.dirs` in /tmp.
+//! Detects data directories inside a directory that the system empties, such as Kafka's default `log.dirs` in /tmp.
 //!
-//! Absent: a temporary directory that a unit or a `tmpfiles.d` file defines elsewhere.
+//! Absent: temporary directories in other places, which a systemd unit or a `tmpfiles.d` file defines.
 
 use std::path::{Path, PathBuf};
 
@@ -8,14 +8,15 @@ use chronik_io::store::StoreUrl;
 use chronik_settings::NodeConfig;
 
 const TEMPORARY: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/run"];
-/// Begins the name of a directory that systemd mounts for `PrivateTmp=`.
+/// The name prefix of a directory that systemd mounts for `PrivateTmp=`.
 const PRIVATE: &str = "/systemd-private-";
 
-/// Where compose files for Kafka mount their volume, and where our image keeps its data by default.
+/// The paths at which compose files for Kafka mount their volume, and the default data directory of Chronik's image.
 const KAFKA_VOLUMES: [&str; 2] = ["/var/lib/kafka/data", "/var/lib/kafka"];
 const IMAGE_DATA: &str = "/var/lib/chronik/data";
 
-/// Returns a warning for each such directory, or an error if this process would lose it when it stops.
+/// Returns a warning for each configured directory that is temporary. Fails if a directory would be deleted when this
+/// process stops.
 pub(crate) fn check(config: &NodeConfig) -> Result<Vec<String>, String> {
     let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
     let mounts = Mount::parse(&String::from_utf8_lossy(&mounts));
@@ -61,7 +62,7 @@ pub(crate) fn check(config: &NodeConfig) -> Result<Vec<String>, String> {
 }
 
 struct Mount {
-    /// The directory of its file system that it shows.
+    /// The directory within the mounted file system that appears at the mount point.
     root: String,
     at: String,
     is_in_memory: bool,
@@ -89,7 +90,7 @@ enum Lifetime {
     UntilStop,
 }
 
-/// Follows the symbolic links of the part that exists.
+/// Resolves the symbolic links in the part of the path that exists.
 fn resolve(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let resolved = path.ancestors().find_map(|known| {
@@ -103,7 +104,7 @@ fn lifetime(path: &Path, mounts: &[Mount]) -> Lifetime {
     let Some(directory) = TEMPORARY.into_iter().find(|it| path.starts_with(it)) else {
         return Lifetime::Permanent;
     };
-    // A mount hides the earlier ones at and below its place.
+    // A mount hides the earlier mounts at and below its mount point.
     match mounts.iter().rfind(|mount| path.starts_with(&mount.at)) {
         Some(mount) if mount.root.contains(PRIVATE) => Lifetime::UntilStop,
         Some(mount) if mount.at.len() > directory.len() && !mount.is_in_memory => {

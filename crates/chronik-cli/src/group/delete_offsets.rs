@@ -1,7 +1,7 @@
 //! `chronik group delete-offsets`: deletes a group's committed offsets for one topic, with OffsetDelete,
 //! or the state of a share group, with DeleteShareGroupOffsets.
 //!
-//! It prints the deleted offsets, with which `reset-offsets` can restore them.
+//! The command prints the deleted offsets, so that `reset-offsets` can restore them.
 
 use chronik_types::ErrorCode;
 use chronik_types::words::shell_word;

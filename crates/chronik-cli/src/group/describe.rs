@@ -1,7 +1,7 @@
 //! `chronik group describe`: state, members, offsets and lag of a group, and why it rebalanced.
 //!
-//! Events are what the group's coordinator remembers: they are gone once another node takes over. Only
-//! ends need the leaders of what the group reads: all else is told without these.
+//! The group's coordinator keeps the events in memory, so they are lost when another node takes over. Only the end
+//! offsets come from the partition leaders; everything else is shown even if the leaders do not respond.
 
 use std::collections::BTreeMap;
 
@@ -42,12 +42,12 @@ pub(super) fn command() -> Command {
         .arg(cluster::bootstrap())
 }
 
-/// What is shown of a group beside its state.
+/// The details that are shown for a group in addition to its state.
 struct Shown<'a> {
     members: Option<&'a [GroupMember]>,
     rows: Option<Vec<Progress<'a>>>,
     events: Option<&'a [GroupEvent]>,
-    /// Only of a share group.
+    /// Set only for a share group.
     delivery: Option<ShareDelivery>,
     insight: GroupInsight,
 }
@@ -115,7 +115,7 @@ async fn rows<'a>(
     rows
 }
 
-/// What the coordinator remembers of the group.
+/// Returns the group's recent events, as its coordinator reports them.
 fn events(described: &DescribedGroup) -> Result<&[GroupEvent], Failure> {
     described.events.as_deref().ok_or_else(|| {
         let text = format!(
@@ -192,7 +192,7 @@ fn as_json<'a>(described: &'a DescribedGroup, shown: &'a Shown<'_>) -> json::Gro
 }
 
 fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Outcome {
-    // A group that only has offsets is nothing to its coordinator but a name.
+    // The coordinator reports a group that has only committed offsets as Dead. It is shown as Empty.
     let state = match described.state.as_str() {
         "Dead" => "Empty",
         state => state,
@@ -215,7 +215,7 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
         printable(&described.group),
         described.coordinator
     ))?;
-    // The other lines say the same as these.
+    // These findings are omitted, because the lines below already show the same information.
     let is_shown_below = |it: &Finding| {
         [
             code::NO_MEMBERS,
@@ -340,8 +340,9 @@ fn table_of_partitions(rows: &[Progress<'_>], insight: &GroupInsight, is_shared:
     table(&header, &numbers, rows)
 }
 
-/// What becomes of partitions of which the group has committed more than there is, and the command that makes
-/// it read them from the start. Only these are reset, and in the cluster that was asked.
+/// Returns advice for the partitions whose committed offset is beyond the end offset: what consumers will do, and the
+/// command that resets them to the start. The command resets only those partitions, and names the cluster that was
+/// queried.
 fn advice(described: &DescribedGroup, rows: &[Progress<'_>]) -> Option<String> {
     let mut beyond: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let is_beyond = |row: &&Progress<'_>| row.lag().is_some_and(|lag| lag < 0);

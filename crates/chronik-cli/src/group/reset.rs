@@ -1,8 +1,8 @@
 //! `chronik group reset-offsets`: resets the committed offsets of an empty group.
 //!
-//! Shows what it would do; `--execute` does it. A position outside of a partition is moved to its
-//! nearest end, as Kafka's tool does, and a line says so. Of all that a group has committed, partitions
-//! that are no longer there are left out, and named on standard error.
+//! The command only shows the new offsets unless `--execute` is passed. As in Kafka's tool, an offset outside a
+//! partition's range is clamped to the nearest end, and a line reports that. With `--all-topics`, partitions that no
+//! longer exist are skipped and listed on standard error.
 
 use std::cmp::Ordering;
 
@@ -136,7 +136,7 @@ async fn execute(client: &Client, group: &str, plan: &ResetPlan) -> Outcome {
         Failure::new(ExitCode::Failure, text)
     };
     if plan.offsets.is_empty() {
-        // Its members may have read without a commit so far.
+        // A group without committed offsets may still have members that have not committed yet.
         let described = client.describe_group(group).await.map_err(explain)?;
         return match described.members.is_empty() {
             true => Ok(()),
@@ -194,7 +194,7 @@ fn show(args: &ArgMatches, plan: &ResetPlan) -> Outcome {
     out.flush()
 }
 
-/// A line for the user if the requested offset was out of range.
+/// Returns a line for the user if the requested offset was out of range.
 fn remark((topic, partition): &NamedPartition, planned: &PlannedOffset) -> Option<String> {
     let (requested, offset) = (planned.requested, planned.offset);
     let end = match requested.cmp(&offset.get()) {

@@ -14,7 +14,7 @@ use crate::{Failure, failure, text_file, usage};
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The core API group of the cluster that runs this pod.
+/// A client for the core API group of the Kubernetes cluster that runs this pod.
 pub(super) struct Api {
     client: Client,
     base: String,

@@ -1,7 +1,7 @@
-//! `chronik kubernetes configure`: adds what only the Kubernetes API knows to a pod's configuration.
+//! `chronik kubernetes configure`: adds the settings that come from the Kubernetes API to a pod's configuration.
 //!
-//! It runs in an init container, so the node itself has no token. A missing label or address is an
-//! error: a node without them would place replicas wrongly, or be unreachable from outside.
+//! The command runs in an init container, so the node itself has no service account token. A missing label or address
+//! is an error, because without them replicas would be placed wrongly, or the node would be unreachable from outside.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -108,7 +108,7 @@ fn external_address(service: &Value, host: Option<&str>) -> Option<String> {
         Some("NodePort") => &spec["ports"][0]["nodePort"],
         _ => &spec["ports"][0]["port"],
     };
-    // A load balancer that has a name may change its IP addresses.
+    // The host name is preferred, because a load balancer that has one may change its IP addresses.
     let ingress = &service["status"]["loadBalancer"]["ingress"][0];
     let hosts = [host, ingress["hostname"].as_str(), ingress["ip"].as_str()];
     let host = hosts.into_iter().flatten().find(|host| !host.is_empty())?;

@@ -14,7 +14,7 @@ use crate::cluster::{self, explain};
 use crate::output::{json_flag, note};
 use crate::{Outcome, failure};
 
-/// The most topics that a refusal names.
+/// The maximum number of topics that the error message names.
 const NAMED_MAX: usize = 5;
 
 pub(super) fn command() -> Command {
@@ -47,7 +47,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         let topics = client.describe_replicas(None).await.map_err(explain)?;
         check_replication_factors(&topics, remaining.len()).map_err(failure)?;
     }
-    // The controller accepts no second removal while replicas move.
+    // Removes one node at a time, because the controller rejects a second removal while replicas are moving.
     for id in leaving.into_iter().rev() {
         let (removal, as_json) = (Operation::RemoveNode(id), args.get_flag("json"));
         operate::run(&client, &removal, Mode::Wait(None), as_json).await?;
@@ -55,8 +55,9 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     Ok(())
 }
 
-/// Internal topics follow the size of the cluster by themselves. Replicas that a move is adding do not
-/// count, so that the command can be repeated during a removal.
+/// Fails if a topic has more replicas than nodes would remain. Internal topics are exempt, because they adapt to the
+/// cluster size automatically. Replicas that a move is adding do not count, so that the command can be repeated during
+/// a removal.
 fn check_replication_factors(
     topics: &BTreeMap<String, ReplicatedTopic>,
     remaining: usize,

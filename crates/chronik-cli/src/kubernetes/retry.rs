@@ -1,6 +1,6 @@
 //! `chronik kubernetes retry`: runs commands in order, each until it succeeds.
 //!
-//! A Job needs one container for all of them, so its log shows what it is waiting for.
+//! A Job can then run all commands in one container, whose log shows what the Job is waiting for.
 
 use std::io::Write as _;
 use std::process::{self, Stdio};
@@ -48,7 +48,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             let ended = command.stdout(std::io::stderr()).output();
             let ended = ended.map_err(cannot_run)?;
             if ended.stderr != last_errors {
-                // The log of a pod cannot be closed.
+                // Write errors are ignored, because the log of a pod cannot be closed.
                 let _ = std::io::stderr().write_all(&ended.stderr);
                 last_errors = ended.stderr;
             }

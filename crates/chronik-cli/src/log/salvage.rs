@@ -1,4 +1,4 @@
-//! `chronik log salvage DATA_DIR`: brings back the logs of a stopped node that its journal cannot vouch for.
+//! `chronik log salvage DATA_DIR`: recovers the logs of a stopped node that cannot be restored from its journal.
 
 use std::path::Path;
 
@@ -114,7 +114,8 @@ async fn salvage(dir: &Path) -> Result<Report, String> {
     })
 }
 
-/// The new files must be of the directory's format, and belong to the node's user.
+/// Checks the directory's format and owner, because the new files must have the same format and belong to the node's
+/// user.
 fn check_directory(dir: &Path) -> Result<(), String> {
     let path = dir.join("meta.properties");
     let unreadable = |error: std::io::Error| {

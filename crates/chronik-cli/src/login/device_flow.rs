@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use crate::output::{note, printable};
 
 const ENDPOINT: &str = "device_authorization_endpoint";
-/// The RFC's default, and its step after `slow_down`.
+/// The RFC's default poll interval, which is also the amount added after `slow_down`.
 const INTERVAL: Duration = Duration::from_secs(5);
 const WAIT_MAX: Duration = Duration::from_secs(1800);
 

@@ -11,19 +11,19 @@ use super::metrics::Metrics;
 use crate::output::{note, printable, size};
 use crate::progress::ProgressLine;
 
-/// The warnings that `--json` repeats; a copy may run for months.
+/// The maximum number of warnings that are kept for `--json`. The limit is needed because a copy may run for months.
 const WARNINGS_KEPT: usize = 1_000;
-/// How often a service repeats that partitions are held up.
+/// With `--service`, how often the warning about retrying partitions is repeated.
 const REMINDER: Duration = Duration::from_secs(60);
 
 pub(crate) struct Console {
     progress: ProgressLine,
-    /// An unchanged line is not repeated, so that an idle copy fills no log.
+    /// The last progress line. An unchanged line is not repeated, so that an idle copy does not fill a log.
     shown: RefCell<String>,
     warnings: RefCell<Vec<String>>,
     pub(super) metrics: Metrics,
     is_service: bool,
-    /// When a service last said that partitions are held up, while they are.
+    /// With `--service`, the time of the last warning about retrying partitions. `None` while no partition is retrying.
     reminded_at: Cell<Option<Instant>>,
 }
 

@@ -1,4 +1,4 @@
-//! The Prometheus metrics of `chronik migrate copy`. They name no topic, so they need no login.
+//! The Prometheus metrics of `chronik migrate copy`. They contain no topic names, so they are served without a login.
 
 use chronik_http::Page;
 use chronik_import::{CopyProgress, Followed};
@@ -53,7 +53,7 @@ impl Metrics {
         self.warnings.inc();
     }
 
-    /// Serves them until the process ends.
+    /// Serves the metrics until the process ends.
     pub(super) async fn serve(&self, address: &str) -> Outcome {
         let failed = |error| failure(format!("--metrics: cannot listen on {address}: {error}"));
         let listener = real::bind(address).await.map_err(failed)?;

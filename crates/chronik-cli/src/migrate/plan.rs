@@ -40,7 +40,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         let source = connect_source(&source).await?;
         let is_named = target.addresses != [cluster::DEFAULT_ADDRESS]
             || args.value_source(BOOTSTRAP) > Some(ValueSource::DefaultValue);
-        // The default address may have nothing yet, or the source itself.
+        // The default address is only a guess: no broker may listen there yet, or it may be the source itself.
         let target = match cluster::connect_to(&target, ClientOptions::default()).await {
             connected if is_named => Some(connected?),
             connected => connected
@@ -147,7 +147,7 @@ fn line(finding: &Finding) -> String {
     } = finding;
     let line = match (names.is_empty(), *kind) {
         (true, _) => format!("- {kind}: {text}"),
-        // Each needs something done.
+        // All names are listed, because each user and each broker needs an action.
         (false, "users" | "brokers") => format!("- {kind}: {text}: {}", names.join(", ")),
         (false, _) => format!("- {kind}: {text}: {}", some_of(names)),
     };

@@ -1,4 +1,4 @@
-//! `chronik migrate promote`, with the source or without it.
+//! `chronik migrate promote`, both with the source and, with `--force`, without it.
 
 use chronik_import::{Forced, Migration, PromoteOptions, Stalest, Standby};
 use chronik_io::Clock;
@@ -115,7 +115,7 @@ pub(super) fn force(args: &ArgMatches) -> Outcome {
     })
 }
 
-/// A record's time, and how long ago that was.
+/// Formats a record's timestamp and its age.
 pub(super) fn time_and_age(time: Option<Timestamp>) -> String {
     let Some(millis) = time.map(Timestamp::as_millis) else {
         return "-".to_owned();

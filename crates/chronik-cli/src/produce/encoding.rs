@@ -59,7 +59,7 @@ pub(super) fn with_options(command: Command) -> Command {
     command.args(options).group(encoded)
 }
 
-/// The encoders of the parts that have a subject.
+/// The encoders for the key and the value, each present only if a subject is given for it.
 #[derive(Default)]
 pub(super) struct Encoding {
     key: Option<Box<Encode<'static>>>,
@@ -113,7 +113,7 @@ impl Encoding {
         })
     }
 
-    /// For lines of `--json`.
+    /// Returns the encoders in the form that the parser of `--json` lines takes.
     pub(super) fn encoders(&self) -> Encoders<'_> {
         Encoders {
             key: self.key.as_deref(),

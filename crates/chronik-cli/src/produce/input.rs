@@ -1,4 +1,4 @@
-//! From pieces of input to records: lines of text, lines of JSON, whole files.
+//! Converts pieces of input to records. A piece is a line of text, a JSON object or a whole file.
 
 use std::fmt;
 
@@ -16,11 +16,11 @@ pub(super) enum Input {
     Files(Vec<String>),
 }
 
-/// What a line is.
+/// The format of an input line.
 pub(super) enum LineFormat {
     /// A value, or a key and a value.
     Text {
-        /// What ends the key.
+        /// The separator between the key and the value.
         separator: Option<String>,
         /// The value that stands for null.
         null: Option<String>,
@@ -29,13 +29,13 @@ pub(super) enum LineFormat {
     Json,
 }
 
-/// A line without its end, a JSON object, or a file.
+/// The input for one record: a line without its line ending, a JSON object, or a file.
 pub(super) type Piece = Vec<u8>;
 
-/// Where a piece comes from, for people.
+/// The location of a piece in the input, for error messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum InputLocation {
-    /// A line of standard input, from 1.
+    /// A line of standard input, numbered from 1.
     Line(u64),
     /// A file.
     File(String),
@@ -51,7 +51,8 @@ impl fmt::Display for InputLocation {
 }
 
 impl Input {
-    /// As [`Input::record`], with the parts encoded that have a subject. A blank line has no JSON to encode.
+    /// Like [`Input::record`], but encodes the key and the value if they have a subject. A blank line is skipped if
+    /// values are encoded, because it has no JSON.
     pub(super) fn encoded_record(
         &self,
         piece: &[u8],
@@ -69,7 +70,7 @@ impl Input {
         }
     }
 
-    /// The record of a piece; `None` for a blank line where a key is expected.
+    /// Converts a piece to a record. Returns `None` for a blank line if a key is expected.
     pub(super) fn record(&self, piece: &[u8], now: i64) -> Result<Option<Given>, String> {
         let value = |bytes: &[u8]| Given {
             value: Some(Bytes::copy_from_slice(bytes)),
@@ -98,7 +99,7 @@ impl Input {
     }
 }
 
-/// What is before and after the first separator.
+/// Splits the bytes at the first separator.
 fn split<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     if separator.is_empty() {
         return None;

@@ -1,29 +1,29 @@
 //! Splits the input of `produce --json` into objects: one on each line, indented, or in an array.
 //!
-//! An object on one line keeps its bytes. An indented one loses the white space between its tokens, so
-//! that it gives the same record as its one-line form. A line that is cut fails at the next object.
+//! An object on one line is passed on unchanged. An indented object loses the white space between its tokens, so that
+//! it gives the same record as its one-line form. A truncated line is detected when the next object starts.
 
 use chronik_io::text::BOM;
 use serde::de::IgnoredAny;
 
 use super::input::{InputLocation, Piece};
 
-/// Above the largest request that a broker accepts by default.
+/// The maximum size of an object. It is above the largest request that a broker accepts by default.
 const OBJECT_MIB_MAX: usize = 128;
 const NO_OBJECT: &str = r#"with --json, each record is an object such as {"value": "text"}; without --json, each line is a value"#;
 const INCOMPLETE: &str =
     "the JSON object is incomplete: a closing quote, bracket or brace is missing";
 
-/// An object, or why the input ends there.
+/// A piece of input and its location, or the error that ends the input there.
 pub(super) type Found = (InputLocation, Result<Piece, String>);
 
-/// The state between two lines.
+/// The parser's state between two lines.
 #[derive(Default)]
 pub(super) struct JsonObjects {
-    /// The earlier lines of the object that is open.
+    /// The lines read so far of the unfinished object.
     text: Vec<u8>,
     first_line: u64,
-    /// The open braces and brackets of that object; 0 between objects.
+    /// The nesting depth of braces and brackets in the unfinished object; 0 between objects.
     depth: usize,
     /// The last byte outside of strings that is not white space.
     previous: u8,
@@ -31,7 +31,7 @@ pub(super) struct JsonObjects {
 }
 
 impl JsonObjects {
-    /// Adds the objects that end on this line. A line with a fault adds only that fault.
+    /// Adds the objects that end on this line to `found`. If the line has an error, only that error is added.
     pub(super) fn push(&mut self, number: u64, line: &[u8], found: &mut Vec<Found>) {
         let count = found.len();
         // Concatenated files have a byte order mark on later lines too.
@@ -42,7 +42,7 @@ impl JsonObjects {
         }
     }
 
-    /// The fault of an input that ends after this line.
+    /// Returns an error if the input ends inside an object or an array.
     pub(super) fn finish(&self, last_line: u64) -> Option<Found> {
         if self.depth > 0 {
             return Some((
@@ -112,7 +112,7 @@ impl JsonObjects {
         if self.first_line == number && !text.contains(&b'\r') {
             return Ok((InputLocation::Line(number), Ok(text)));
         }
-        // Removing the white space first could join two tokens into a valid one.
+        // Validates before compacting, because removing white space could join two tokens into a valid one.
         if let Err(error) = serde_json::from_slice::<IgnoredAny>(&text) {
             let line = self.first_line + (error.line() as u64).saturating_sub(1);
             let reason = format!("invalid JSON: {}", without_position(&error.to_string()));
@@ -122,7 +122,7 @@ impl JsonObjects {
     }
 }
 
-/// A parser's message without its position, which counts from the object and not from the input.
+/// Removes the position from a parser's message, because that position is relative to the object and not to the input.
 pub(super) fn without_position(message: &str) -> &str {
     match message.rsplit_once(" at line ") {
         Some((cause, position)) if position.contains(" column ") => cause,
@@ -142,7 +142,7 @@ fn string_end(text: &[u8], start: usize) -> Option<usize> {
     }
 }
 
-/// Valid JSON without the white space between its tokens.
+/// Removes the white space between the tokens of valid JSON.
 fn compact(json: &[u8]) -> Vec<u8> {
     let (mut compact, mut at) = (Vec::new(), 0);
     while let Some(byte) = json.get(at) {
@@ -162,7 +162,7 @@ fn compact(json: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// Each object or the first fault, after its line number.
+    /// Returns the objects up to the first error, and that error, each prefixed with its line number.
     fn split(input: &str) -> Vec<String> {
         let (mut objects, mut found, mut last) = (JsonObjects::default(), Vec::new(), 0);
         for line in input.lines() {

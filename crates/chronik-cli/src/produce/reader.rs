@@ -1,6 +1,6 @@
 //! The thread that reads standard input or files, because reading blocks.
 //!
-//! Standard input is converted to UTF-8 if it is text in another encoding. A file keeps its bytes.
+//! Standard input is converted to UTF-8 if it is text in another encoding. Files are passed on unchanged.
 
 use std::io;
 
@@ -12,11 +12,11 @@ use super::json_objects::{Found, JsonObjects};
 use crate::output::note;
 
 const PIECES_AT_ONCE: usize = 1000;
-/// So many lines are checked for signs of another format.
+/// The number of initial lines that are checked for signs of another format.
 const CHECKED_LINES: u64 = 10;
 
-/// Starts the thread, which sends as many pieces at once as it has without waiting. It ends with its
-/// input, at the first fault, or when the receiver is dropped.
+/// Starts the reader thread, which sends the pieces in batches of as many as it can read without waiting. The thread
+/// ends at the end of its input, at the first error, or when the receiver is dropped.
 pub(super) fn start(input: &Input) -> mpsc::Receiver<Vec<Found>> {
     let (sender, pieces) = mpsc::channel(4);
     let started = match input {
@@ -76,7 +76,7 @@ fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>
         if pieces.last().is_some_and(|(_, piece)| piece.is_err()) {
             break;
         }
-        // The next read might wait for the user to type.
+        // Sends the pieces once no complete line is buffered, because the next read might wait for the user to type.
         let is_due = pieces.len() >= PIECES_AT_ONCE || !(pieces.is_empty() || lines.has_line());
         if is_due && sender.blocking_send(std::mem::take(&mut pieces)).is_err() {
             return;
@@ -85,7 +85,7 @@ fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>
     let _ = sender.blocking_send(pieces);
 }
 
-/// Why the lines of the input may not be the records that the user means. They are produced anyway.
+/// Returns a warning if the input lines are probably not the records that the user intends. They are produced anyway.
 fn warning(number: u64, line: &[u8], has_unused_mark: bool) -> Option<&'static str> {
     if has_unused_mark || resembles_utf16(line) {
         return Some(

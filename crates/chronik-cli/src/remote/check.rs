@@ -1,4 +1,4 @@
-//! `chronik remote check`: tries the store from this machine.
+//! `chronik remote check`: tests access to the store from this machine.
 
 use chronik_client::ClientOptions;
 use chronik_io::Rng;
@@ -32,7 +32,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                 cluster_url(&client, "--url").await?
             }
         };
-        // The put would create it with this user as its owner, who need not be the nodes'.
+        // The put would create a missing directory with this user as its owner, but the nodes may run as another user.
         if matches!(&url, StoreUrl::Directory(path) if !path.is_dir()) {
             return Err(failure(format!("{url} is no directory on this machine")));
         }

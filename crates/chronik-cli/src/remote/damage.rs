@@ -1,4 +1,4 @@
-//! The missing and corrupt objects that a restore or a verification has met, for people and as JSON.
+//! Formats the missing and corrupt objects that a restore or a verification has found, as text and as JSON.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::output::printable;
 
-/// An object can be listed with several ranges.
+/// Counts distinct objects, because one object can be listed with several ranges.
 pub(super) fn count(damaged: &[DamagedObject]) -> String {
     let urls: BTreeSet<_> = damaged
         .iter()

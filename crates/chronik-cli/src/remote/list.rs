@@ -1,4 +1,4 @@
-//! `chronik remote list`. The work is in `chronik-import`.
+//! `chronik remote list`. `chronik-import` does the work.
 
 use chronik_import::{ListedCluster, ListedTopic, list_backups};
 use chronik_io::Clock;
@@ -66,7 +66,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     }))
 }
 
-/// A time of 0 stands for none.
+/// Returns `None` for a time of 0, which means that there is no time.
 pub(super) fn millis(time: Timestamp) -> Option<i64> {
     Some(time.as_millis()).filter(|millis| *millis > 0)
 }

@@ -1,4 +1,4 @@
-//! The options that name a time in the past, and times with their age.
+//! Parses the options that name a time in the past, and formats times with their age.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(super) fn time_option(name: &'static str, help: &'static str) -> Arg {
     option(name, "TIME", help).allow_hyphen_values(true)
 }
 
-/// Reads the option, and prints how it was understood.
+/// Parses the option, and prints the time that it resolves to.
 pub(super) fn moment(args: &ArgMatches, name: &str) -> Result<Option<Moment>, Failure> {
     let Some(text) = args.get_one::<String>(name) else {
         return Ok(None);
@@ -41,13 +41,13 @@ fn parse(name: &str, text: &str, now: i64) -> Result<Moment, String> {
         ));
     }
     Ok(Moment {
-        // 0 would stand for an option that is not given.
+        // The time is at least 1, because 0 would mean that the option was not given.
         time: Timestamp::from_millis(time.max(1)),
         age: (text == "now" || text.starts_with('-')).then(|| now.saturating_sub(time)),
     })
 }
 
-/// `2026-03-01T12:00:00.000Z (UTC), 5 min ago`.
+/// Formats a time as `2026-03-01T12:00:00.000Z (UTC), 5 min ago`.
 pub(super) fn with_age(millis: i64) -> String {
     described(millis, Clock::real().wall().as_millis())
 }

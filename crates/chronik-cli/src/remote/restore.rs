@@ -1,4 +1,4 @@
-//! `chronik remote restore`. The work is in `chronik-import`.
+//! `chronik remote restore`. `chronik-import` does the work.
 
 use chronik_client::ClientOptions;
 use chronik_import::{
@@ -132,7 +132,8 @@ async fn restore(
     let opened = Restore::open(&store, &source, client, console).await;
     let mut restore = opened.map_err(explain)?;
     let plan = restore.plan(options).await.map_err(explain)?;
-    // Once a restore has finished, what the target lacks may have been revoked.
+    // `--all` implies users, ACLs, quotas and settings only in the first restore, because afterwards the missing ones
+    // may have been removed on purpose.
     let is_first = plan
         .iter()
         .all(|topic| topic.state != TargetState::Restored);
@@ -269,7 +270,7 @@ fn report(
     })
 }
 
-/// The further lines of the summary.
+/// Returns the summary lines about everything other than topics: users, ACLs, quotas, settings and tables.
 fn beside_topics(
     security: &SecurityPlan,
     settings: &[String],

@@ -1,4 +1,4 @@
-//! `chronik remote status`: what would be lost now, and what is not backed up.
+//! `chronik remote status`: shows which data would be lost right now, and which topics are not backed up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,7 +49,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     })
 }
 
-/// With `wait`, begins a round and polls until every node has stored a round that began after the first poll.
+/// Reads the backup state, and returns it with whether the backup has caught up. With `wait`, starts an upload round
+/// and polls until every node has finished a round that began after the first poll.
 async fn observe(
     client: &Client,
     wait: Option<Duration>,

@@ -14,7 +14,7 @@ pub fn open_store(url: &StoreUrl, allows_instance_credentials: bool) -> Store {
     chronik_buckets::open(url, cloud_access(allows_instance_credentials))
 }
 
-/// As [`open_store`], for files that other programs read.
+/// Like [`open_store`], but for files that other programs read.
 #[must_use]
 pub fn open_shared_store(url: &StoreUrl, allows_instance_credentials: bool) -> Store {
     chronik_buckets::open_shared(url, cloud_access(allows_instance_credentials))
@@ -34,7 +34,8 @@ pub(super) fn cluster_option(help: &'static str) -> Arg {
     option("cluster", "ID", help).allow_hyphen_values(true)
 }
 
-/// The store of `--from`, and the cluster of `--cluster`. Without `--from` both are those of the running cluster.
+/// Returns the store of `--from` and the cluster id of `--cluster`. Without `--from`, the running cluster supplies the
+/// defaults for both.
 pub(super) async fn named_store(
     args: &ArgMatches,
     client: Option<&Client>,
@@ -67,7 +68,7 @@ pub(super) async fn named_store(
     ))
 }
 
-/// A plain path is taken too.
+/// Parses a store URL. A plain path is also accepted.
 fn parse(text: &str) -> Result<StoreUrl, String> {
     if text.contains("://") {
         return text.parse();
@@ -76,7 +77,7 @@ fn parse(text: &str) -> Result<StoreUrl, String> {
     Ok(StoreUrl::Directory(path.components().collect()))
 }
 
-/// The nodes' `chronik.remote.url`. `option` names another.
+/// Returns the nodes' `chronik.remote.url`. `option` is the flag that the error suggests if there is none.
 pub(super) async fn cluster_url(client: &Client, option: &str) -> Result<StoreUrl, Failure> {
     let operations = (client.describe_operations(false).await).map_err(cluster::explain)?;
     let backup = operations.nodes.into_values().find_map(|node| node.backup);

@@ -1,4 +1,4 @@
-//! `chronik remote verify`. The work is in `chronik-import`.
+//! `chronik remote verify`. `chronik-import` does the work.
 
 use chronik_import::{Verified, VerifiedTopic, VerifyOptions, verify_backups};
 use chronik_io::Clock;

@@ -1,4 +1,5 @@
-//! Says what a shorter restore window deletes from the backup, before `chronik config` sets it.
+//! Describes the data that a shorter restore window would delete from the backup, before `chronik config` sets the
+//! window.
 
 use std::time::Duration;
 
@@ -13,10 +14,11 @@ use chronik_types::words::span;
 use super::store::{cluster_url, open_store};
 
 const WINDOW: &str = ShorterWindow::SETTING;
-/// This shell may have no access to the store.
+/// The timeout for reading the store, to which this shell may have no access.
 const STORE_WAIT: Duration = Duration::from_secs(5);
 
-/// The value that the changes give the window, in milliseconds. Of a deleted one, the least that a node inherits.
+/// Returns the restore window after the changes, in milliseconds. If the setting is deleted, this is the smallest value
+/// that any node would inherit.
 async fn new_value(
     client: &Client,
     target: &ConfigTarget,
@@ -55,7 +57,7 @@ async fn new_value(
     values.into_iter().min()
 }
 
-/// The warning, if the window becomes shorter.
+/// Returns a warning if the changes shorten the restore window.
 pub(crate) async fn shorter_window(
     client: &Client,
     target: &ConfigTarget,
@@ -76,7 +78,8 @@ pub(crate) async fn shorter_window(
     })
 }
 
-/// False only if the store shows that the cluster's backup has none.
+/// Whether the cluster's backup may contain deleted topics. Returns `false` only if the store confirms that it contains
+/// none.
 pub(crate) async fn may_have_deleted_topics(client: &Client) -> bool {
     let read = async {
         let store = open_store(&cluster_url(client, "").await.ok()?, false);

@@ -103,8 +103,8 @@ async fn before_latest(registry: &Registry, subject: &str) -> Result<i32, Failur
     })
 }
 
-/// The canonical text, so that a file's layout is no difference. Without references of its own, the file
-/// has those of `old`.
+/// Converts the file's schema to its canonical text, so that formatting does not show up as a difference. If the file
+/// has no references, it inherits the references of `old`.
 async fn as_stored(
     registry: &Registry,
     subject: &str,
@@ -133,7 +133,7 @@ fn with_references(definition: &Definition) -> String {
     text
 }
 
-/// The changed lines with those around them.
+/// Formats the changed lines with their context lines.
 fn hunks(lines: &[Line<'_>]) -> String {
     let mut shown: Vec<String> = Vec::new();
     for (index, line) in lines.iter().enumerate() {

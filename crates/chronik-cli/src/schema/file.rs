@@ -1,4 +1,4 @@
-//! A schema in a file, with its type and references.
+//! Reads a schema from a file, together with its type and references.
 
 use chronik_io::text::{NotText, decode};
 use chronik_registry_client::{Definition, Format, Reference, detect_format};
@@ -22,7 +22,7 @@ pub(super) fn options() -> [Arg; 2] {
     ]
 }
 
-/// `-` is standard input.
+/// Reads the schema at `path`. `-` means standard input.
 pub(super) fn read(args: &ArgMatches, path: &str) -> Result<Definition, Failure> {
     let (file, text) = match path {
         "-" => (
@@ -57,7 +57,7 @@ pub(super) fn read(args: &ArgMatches, path: &str) -> Result<Definition, Failure>
     })
 }
 
-/// A schema's text, with line feeds as line ends.
+/// Decodes a schema's text, and normalises its line endings to line feeds.
 pub(crate) fn decode_schema(bytes: &[u8]) -> Result<String, NotText> {
     Ok(decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n"))
 }
@@ -66,7 +66,7 @@ fn parse_reference(text: &str) -> Result<Reference, &'static str> {
     let parts = text.split_once('=');
     let parts = parts.filter(|(name, target)| !name.is_empty() && !target.is_empty());
     let (name, target) = parts.ok_or("expected NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
-    // A subject in a context has colons too.
+    // The text after the last colon is not always a version, because a subject in a context also contains colons.
     let numbered = target.rsplit_once(':');
     let numbered = numbered
         .and_then(|(subject, version)| Some((subject, super::parse_version(version).ok()?)));

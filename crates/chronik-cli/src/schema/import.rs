@@ -1,8 +1,8 @@
 //! `chronik schema import`: copies another registry, with the same ids and version numbers.
 //!
-//! Keeps: the source is only read; conflicts are found before the first change; a second run continues
-//! an interrupted one; and the command ends with a scope in the mode IMPORT only if it says so.
-//! Absent: deleting what only the target has.
+//! Invariants: the source is only read; conflicts are found before the first change; a second run continues an
+//! interrupted one; and if the command leaves a scope in the mode IMPORT, it reports that. Absent: deleting schemas
+//! that only the target has.
 
 mod plan;
 mod snapshot;
@@ -111,7 +111,8 @@ async fn prepare(
     Ok(Plan::new(wanted, &existing))
 }
 
-/// Sets the final modes after a success, and the former ones after a failure or a signal.
+/// Runs the plan. Afterwards it sets the final modes if the import succeeded, and restores the former modes after a
+/// failure or a signal.
 async fn execute(plan: &Plan, target: &Registry, progress: ProgressLine) -> Outcome {
     let signals = Signals::install()?;
     if !plan.opened.is_empty() {
@@ -130,7 +131,8 @@ async fn execute(plan: &Plan, target: &Registry, progress: ProgressLine) -> Outc
     let modes = if copied.is_ok() { &plan.modes } else { &former };
     let mut problems = Vec::from_iter(copied.err().map(|failure| failure.message));
     let (mut stuck, mut is_down) = (Vec::new(), false);
-    // A context sorts before its subjects, whose modes it may override.
+    // The scopes are visited in reverse order, so that subjects come before their context, whose mode may override
+    // theirs.
     for (scope, mode) in modes.iter().rev() {
         let set = async {
             target
@@ -159,8 +161,8 @@ async fn execute(plan: &Plan, target: &Registry, progress: ProgressLine) -> Outc
     Err(failure(problems.join("; ")))
 }
 
-/// `tried` counts the scopes whose mode may have changed. A first signal ends it between two requests, so
-/// that none of them overtakes the restoration of a mode.
+/// Copies the schemas and settings. `tried` counts the scopes whose mode may have changed. The first signal stops the
+/// copy only between two requests, so that no request in flight races with the restoration of the modes.
 async fn copy(
     plan: &Plan,
     target: &Registry,

@@ -1,8 +1,8 @@
 //! What `--wait` waits for: which moves belong to an operation, and whether it ended complete or
 //! cancelled.
 //!
-//! The cluster keeps no history of operations. A move that is gone was complete or cancelled, and only
-//! the partition's replicas say which.
+//! The cluster keeps no history of operations. A move that is no longer listed was either completed or cancelled, and
+//! only the partition's current replicas show which.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub(crate) enum Goal {
 }
 
 impl Goal {
-    /// `None` for an operation that is complete once it is accepted.
+    /// Returns `None` for an operation that is complete as soon as it is accepted.
     pub(super) fn of(operation: &Operation) -> Option<Self> {
         match operation {
             Operation::Drain(node) => Some(Self::Drained(*node)),
@@ -95,7 +95,8 @@ impl Goal {
         }
     }
 
-    /// Once nothing moves any more: fails if moves were cancelled. `ended` are the moves that were seen.
+    /// Fails if moves were cancelled. Called after all moves have ended; `ended` holds the moves that the polls
+    /// observed.
     pub(super) fn check_replicas<'a>(
         &self,
         ended: impl Iterator<Item = &'a Move>,
@@ -106,7 +107,7 @@ impl Goal {
             None => Err(format!("topic {topic} was deleted")),
         };
         let cancelled: Vec<_> = match self {
-            // The controller plans a node's moves again until it has no replicas.
+            // The controller replans a node's moves until the node has no replicas, so a cancelled move is no failure.
             Self::Drained(_) | Self::Removed(_) => Vec::new(),
             Self::ReplicationFactor(topic, factor) => partitions(topic)?
                 .filter(|(_, partition)| partition.replicas.len() != *factor)
@@ -155,8 +156,8 @@ impl Goal {
     }
 }
 
-/// Whether a partition is back on the nodes that it was to leave. A move whose target the controller
-/// changed, for example because a node was removed, is not reverted.
+/// Whether a partition is back on its original replicas. A move does not count as reverted if the controller changed
+/// its target, for example because a node was removed.
 fn is_reverted(planned: &Move, topics: &BTreeMap<String, ReplicatedTopic>) -> bool {
     let topic = topics.get(&planned.topic);
     let partition = topic.and_then(|topic| topic.partitions.get(&planned.partition));

@@ -1,14 +1,15 @@
-//! An operation's plan as tables. A table of partitions is cut after a page.
+//! Prints an operation's plan as tables. A table of partitions is truncated after one page.
 
 use chronik_client::{Move, PlannedNode, Unplaced};
 pub(crate) use chronik_types::words::counted;
 
 use crate::output::{node_ids, size, table};
 
-/// The most partitions in a table.
+/// The maximum number of partitions in a table.
 const ROWS_MAX: usize = 20;
 
-/// A table of the first rows and the number of the others; empty without rows.
+/// Returns a table of the first rows, followed by the number of omitted rows. Returns an empty string if there are no
+/// rows.
 pub(crate) fn page(
     header: &[&str],
     right: &[usize],

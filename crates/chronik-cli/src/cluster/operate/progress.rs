@@ -1,4 +1,5 @@
-//! The progress of an operation, from one poll after another: moves, bytes, rate, time left and stall.
+//! Derives the progress of an operation from successive polls: moves, bytes, rate, time left and the reason for a
+//! stall.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,15 +11,15 @@ use chronik_types::{CollectBTree, NodeId, PartitionId};
 use super::goal::Goal;
 use crate::output::{node_ids, size};
 
-/// The rate is the average over this long.
+/// The period over which the copy rate is averaged.
 const RATE_WINDOW: Duration = Duration::from_secs(15);
 
 const OUTRUN: &str = "the moves are not catching up with the producers; raise chronik.moves.bytes.per.second, or lower chronik.moves.concurrent.max";
 
-/// What the polls of an operation have shown so far.
+/// The progress of an operation, accumulated over all polls so far.
 #[derive(Debug)]
 pub(super) struct Progress {
-    /// Every move of the operation that was planned or seen, also those that have ended.
+    /// Every move of the operation that was planned or observed, including the moves that have ended.
     moves: BTreeMap<(String, PartitionId), Move>,
     moves_left: usize,
     bytes_left: u64,
@@ -26,7 +27,8 @@ pub(super) struct Progress {
     leaving: Vec<NodeId>,
     /// The time since the start and the bytes copied, at each poll within the rate's window.
     samples: VecDeque<(Duration, u64)>,
-    /// When the number of moves or of bytes left last reached a new low, and those numbers.
+    /// The time at which the number of remaining moves or bytes last reached a new low, and the two numbers at that
+    /// time.
     best: (Duration, usize, u64),
     pub(super) stall: Option<String>,
 }
@@ -90,7 +92,7 @@ impl Progress {
         self.bytes_total().saturating_sub(self.bytes_left)
     }
 
-    /// What is done and the whole: bytes, or moves if there is nothing to copy.
+    /// Returns the completed and the total amount of work: in bytes, or in moves if there is nothing to copy.
     pub(super) fn fraction(&self) -> (u64, u64) {
         let count = self.moves.len() as u64;
         match self.bytes_total() {
@@ -106,7 +108,7 @@ impl Progress {
         (millis >= 1000).then(|| last.1.saturating_sub(first.1).saturating_mul(1000) / millis)
     }
 
-    /// Everything but the stall, in one line.
+    /// Formats the progress as one line, without the reason for a stall.
     pub(super) fn line(&self) -> String {
         if self.moves_left == 0 && !self.leaving.is_empty() {
             let nodes = node_ids(self.leaving.iter().copied());

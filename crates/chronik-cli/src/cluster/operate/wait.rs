@@ -1,7 +1,7 @@
 //! `--wait`: polls the cluster and shows the progress on standard error.
 //!
-//! It only reads. A node that is lost or a missing controller is shown as a stall and ends nothing;
-//! a timeout or a signal ends the waiting, not the operation.
+//! Waiting only reads from the cluster. A lost node or a missing controller is shown as a stall and does not end the
+//! wait. A timeout or a signal ends the wait, but not the operation.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -20,10 +20,11 @@ use crate::Failure;
 use crate::os::signals;
 use crate::output::{note, printable};
 
-/// The pause between polls doubles from the first to the second, so that short operations end promptly.
+/// The pause between polls starts at `POLL_MIN` and doubles up to `POLL_MAX`, so that the end of a short operation is
+/// noticed promptly.
 const POLL_MIN: Duration = Duration::from_millis(50);
 const POLL_MAX: Duration = Duration::from_millis(500);
-/// Between two progress lines where standard error is not a terminal.
+/// The interval between progress lines if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Waits for one goal. It handles SIGINT and SIGTERM from its construction on.
@@ -50,7 +51,7 @@ impl Waiter {
         })
     }
 
-    /// Returns a sentence that says what was reached.
+    /// Waits for the goal, and returns a sentence that reports that it was reached.
     pub(crate) async fn run(mut self, client: &Client) -> Result<String, Failure> {
         let timeout = self.timeout.unwrap_or(Duration::MAX);
         let why = tokio::select! {
@@ -77,7 +78,8 @@ async fn follow(client: &Client, goal: &Goal, progress: &mut Progress) -> Result
                 goal.check_node(&operations).map_err(failure)?;
                 progress.update(started.elapsed(), goal, &operations);
                 if progress.has_ended() {
-                    // Another node might not have applied the end of the last move yet.
+                    // Reads the replicas from the node that reported the end, because another node might not have
+                    // applied the end of the last move yet.
                     match client.describe_replicas(Some(&operations.source)).await {
                         Ok(topics) => {
                             let checked = goal.check_replicas(progress.moves(), &topics);
@@ -102,9 +104,9 @@ fn failure(message: String) -> Failure {
 }
 
 enum Display {
-    /// It is erased when it is dropped.
+    /// A progress bar, which is erased when it is dropped.
     Bar(ProgressBar),
-    /// The time and the stall of the last line. A new stall is printed at once.
+    /// Plain lines. Holds the time and the stall reason of the last line, so that a new stall is printed at once.
     Lines(Option<(Instant, Option<String>)>),
 }
 

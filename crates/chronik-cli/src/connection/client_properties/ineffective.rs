@@ -1,5 +1,5 @@
-//! Finds what a `--command-config` was meant to set and does not: Spring's and Connect's prefixes, the
-//! spellings of variables and YAML, typos, and files of another format.
+//! Detects settings in a `--command-config` file that have no effect: names with Spring's or Connect's prefixes, names
+//! spelled as environment variables or as YAML, typos, and files in another format.
 //!
 //! A message quotes only a name that resembles a property, because any other text may be a secret.
 
@@ -13,8 +13,8 @@ const ADDRESSES: [&str; 2] = [BOOTSTRAP, "metadata.broker.list"];
 const OTHER_CLIENTS: [&str; 2] = ["schema.registry.", "confluent."];
 const TYPO_EDITS_MAX: usize = 2;
 
-/// The warnings about a file, or why the command must not run with it. `has_address` says whether the
-/// command names its brokers elsewhere.
+/// Returns the warnings about a file, or an error if the command must not run with it. `has_address` is true if the
+/// command gets its bootstrap servers from another source.
 pub(super) fn check(
     given: &BTreeMap<String, String>,
     has_address: bool,
@@ -83,7 +83,7 @@ fn meant(name: &str) -> Option<&'static str> {
         .or_else(|| (name.contains("bootstrap") || name == "brokers").then_some(BOOTSTRAP))
 }
 
-/// A name without case and separators.
+/// Reduces a name to its lowercase letters and digits.
 fn letters(name: &str) -> String {
     let letters = name.chars().filter(char::is_ascii_alphanumeric);
     letters.map(|c| c.to_ascii_lowercase()).collect()

@@ -12,7 +12,8 @@ use crate::text_file;
 
 type Properties = BTreeMap<String, String>;
 
-/// The beginnings of the properties that a connection has. Another's placeholder need not be resolvable here.
+/// The prefixes of the connection properties. Placeholders in other properties are not resolved, because they may not
+/// be resolvable on this machine.
 const USED: [&str; 9] = [
     "bootstrap.",
     "metadata.broker.",

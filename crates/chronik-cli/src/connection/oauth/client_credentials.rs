@@ -1,8 +1,8 @@
 //! Fetches access tokens with the client credentials grant (RFC 6749, section 4.4).
 //!
-//! All connections of a command share one token. It is replaced after half of its lifetime, which is
-//! before a session re-authenticates, and serves until it expires if the endpoint fails meanwhile.
-//! Absent: client assertions, client certificates, SASL extensions and proxies.
+//! All connections of a command share one token. The token is replaced after half of its lifetime, which is before a
+//! session re-authenticates. If the endpoint fails then, the old token is used until it expires. Absent: client
+//! assertions, client certificates, SASL extensions and proxies.
 
 use std::fmt;
 use std::time::Duration;
@@ -23,9 +23,9 @@ use crate::connection::settings::{self as s, Settings};
 use crate::output::printable;
 use crate::{Failure, usage};
 
-/// Less than the time that a broker gives a new connection for its login.
+/// The timeout of a token request. It is shorter than the time that a broker gives a new connection to log in.
 const FETCH_MAX: Duration = Duration::from_secs(8);
-/// The time after a failed fetch in which its result stands, so that connections do not flood the endpoint.
+/// The pause after a failed token request before the next one, so that connections do not flood the endpoint.
 const BACKOFF: Duration = Duration::from_secs(1);
 const ADVICE: &str = "check the token endpoint's URL and CA, and the client's id, secret and scope";
 
@@ -36,7 +36,7 @@ pub(super) struct ClientCredentials {
     authorization: Secret,
     client_secret: Secret,
     form: String,
-    /// Locked during a fetch, so that concurrent logins share it.
+    /// Locked during a token request, so that concurrent logins share one request.
     state: Mutex<State>,
 }
 
@@ -68,7 +68,8 @@ impl ClientCredentials {
             ))
         })?;
         let encode = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
-        // The RFC encodes both parts, which many providers do not expect; Kafka does so only on request.
+        // The RFC URL-encodes the id and the secret, but many providers do not expect that, so Kafka encodes them only
+        // if configured to.
         let pair = match settings.is_on(s::URL_ENCODE) {
             true => format!("{}:{}", encode(id), encode(client_secret.expose())),
             false => format!("{id}:{}", client_secret.expose()),
@@ -85,7 +86,7 @@ impl ClientCredentials {
         })
     }
 
-    /// A new token and its lifetime.
+    /// Requests a new token, and returns it with its lifetime.
     async fn fetch(&self) -> Result<(Secret, Duration), TokenError> {
         let (url, authorization) = (&self.url, self.authorization.expose());
         let response = self
@@ -145,7 +146,7 @@ impl State {
                 (self.failure, self.next_fetch) = (None, Some(began + lifetime / 2));
             }
             Err(mut error) => {
-                // A command whose settings have never worked ends at once.
+                // If no token was ever fetched, the settings are probably wrong, so the command fails without retrying.
                 error.is_retriable &= self.token.is_some();
                 (self.failure, self.next_fetch) = (Some(error), Some(now + BACKOFF));
             }
@@ -161,7 +162,7 @@ impl State {
     }
 }
 
-/// The status and the provider's explanation, unless that repeats the secret.
+/// Formats the HTTP status and the provider's explanation. Parts that contain the secret are omitted.
 fn refusal(response: &Response, secret: &Secret) -> String {
     let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let mut text = format!("HTTP status {}", response.status);

@@ -16,7 +16,7 @@ use crate::connection::settings::{self as s, Settings};
 use crate::output::note;
 use crate::{Failure, usage};
 
-/// For a token that does not say when it expires.
+/// The lifetime assumed for a token that does not state when it expires.
 const LIFETIME_DEFAULT_SECONDS: u64 = 60;
 const LIFETIME_MAX_SECONDS: u64 = 86_400;
 pub(super) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
@@ -44,7 +44,7 @@ pub(super) fn client(url: &Url, settings: &Settings, timeout: Duration) -> Resul
     })
 }
 
-/// The lifetime is the shorter of `expires_in` and of what a JWT's `exp` leaves.
+/// Returns the access token and its lifetime, which is the shorter of `expires_in` and the time until a JWT's `exp`.
 pub(super) fn read_token(response: &Value) -> Option<(Secret, Duration)> {
     let token = response["access_token"].as_str();
     let token =
@@ -58,7 +58,7 @@ pub(super) fn read_token(response: &Value) -> Option<(Secret, Duration)> {
     Some((Secret::new(token), lifetime))
 }
 
-/// `None` for an opaque token, and for one that this machine's clock takes for expired.
+/// Returns `None` for an opaque token, and for a token that has expired according to this machine's clock.
 fn seconds_left(jwt: &str) -> Option<u64> {
     let expiry = unverified_claims(jwt)?["exp"].as_i64()?;
     let now = Clock::real().wall().as_millis() / 1000;

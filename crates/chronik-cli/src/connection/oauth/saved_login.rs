@@ -29,14 +29,15 @@ use crate::output::{note, printable};
 use crate::{Failure, Outcome, failure, usage};
 
 const VERSION: u8 = 1;
-/// A refresh has two requests, and a broker waits ten seconds for a login.
+/// The timeout of one request. A refresh needs two requests, and a broker waits ten seconds for a login.
 const REQUEST_MAX: Duration = Duration::from_secs(4);
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(8);
 const LOCK_POLL: Duration = Duration::from_millis(20);
-/// How long a failed refresh stands, so that a command's connections do not each wait for the provider.
+/// The pause after a failed refresh before the next one, so that a command's connections do not each wait for the
+/// provider.
 const BACKOFF: Duration = Duration::from_secs(10);
 
-/// The content of a file. It has no `Debug`, because it is secret.
+/// The content of a token file. It has no `Debug`, because it is secret.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Tokens {
     version: u8,
@@ -49,13 +50,14 @@ pub(crate) struct Tokens {
 }
 
 impl Tokens {
-    /// After half of its lifetime, which is before a connection re-authenticates.
+    /// Whether a refresh is due. That is the case after half of the token's lifetime, which is before a connection
+    /// re-authenticates.
     fn is_due(&self) -> bool {
         !(self.issued_ms..self.issued_ms.midpoint(self.expiry_ms)).contains(&now_ms())
     }
 }
 
-/// The file of one profile.
+/// The token file of one profile.
 pub(crate) struct TokenFile {
     profile: String,
     path: PathBuf,
@@ -80,7 +82,7 @@ impl TokenFile {
             .map_err(|error| failure(format!("cannot write {}: {error}", self.path.display())))
     }
 
-    /// Returns whether it existed.
+    /// Deletes the file, and returns whether it existed.
     pub(crate) fn delete(&self) -> Result<bool, Failure> {
         match fs::remove_file(&self.path) {
             Ok(()) => Ok(true),
@@ -92,7 +94,8 @@ impl TokenFile {
         }
     }
 
-    /// Locks the directory, because a write replaces the file. `None` where there is nothing to lock, or no locks.
+    /// Locks the directory instead of the file, because a write replaces the file. Returns `None` if the directory does
+    /// not exist or does not support locks.
     pub(crate) async fn lock(&self) -> Result<Option<File>, String> {
         let Some(directory) = self.path.parent().and_then(|path| File::open(path).ok()) else {
             return Ok(None);
@@ -132,13 +135,13 @@ pub(crate) struct SavedLogin {
     client_id: String,
     scope: Option<String>,
     client_secret: Option<Secret>,
-    /// Locked during a refresh, so that concurrent connections share it.
+    /// Locked during a refresh, so that concurrent connections share one refresh.
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Newer than the file, which could not be written.
+    /// Refreshed tokens that could not be written to the file.
     unsaved: Option<Tokens>,
     failure: Option<(TokenError, Instant)>,
     has_served: bool,
@@ -198,7 +201,7 @@ impl SavedLogin {
         })
     }
 
-    /// The file's tokens, unless they are of another issuer.
+    /// Reads the tokens from the file. Fails if they come from another issuer.
     pub(crate) fn read(&self) -> Result<Tokens, TokenError> {
         let path = self.file.path.display();
         let why = match fs::read(&self.file.path)
@@ -224,7 +227,7 @@ impl SavedLogin {
     }
 
     async fn refresh(&self, state: &mut State) -> Result<Tokens, TokenError> {
-        // A command that has never had a token ends at once.
+        // A command that has never had a token fails without retrying.
         let is_retriable = state.has_served;
         let explain = |error: ProviderError| match error.is_final() {
             true => self

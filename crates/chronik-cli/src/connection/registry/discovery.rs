@@ -1,6 +1,6 @@
 //! Finds the registry of a cluster in its brokers' settings.
 //!
-//! No port is guessed: another cluster's registry would give the same ids other schemas.
+//! The port is never guessed, because another cluster's registry would map the same ids to different schemas.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const URLS_MAX: usize = 3;
 /// The registry listener of one broker.
 pub(super) struct Found {
     pub(super) url: String,
-    /// Whether the Kafka login is as safe on the way there as on the way to the brokers.
+    /// Whether the connection to the registry protects the Kafka login as well as the connection to the brokers does.
     pub(super) may_receive_login: bool,
 }
 
@@ -29,7 +29,7 @@ struct Path {
     has_tls: bool,
 }
 
-/// The cluster's id, and at least one address.
+/// Returns the cluster's id and at least one registry address.
 pub(super) async fn find(target: &Target) -> Result<(Option<String>, Vec<Found>), Failure> {
     let client = cluster::connect_within(target, TIMEOUT).await?;
     let is_loopback =

@@ -1,8 +1,8 @@
 //! Decides whether the backslashes in a `KAFKA_*` value are escapes of a properties file.
 //!
-//! Kafka's image writes its variables into such a file, so people continue lines and double
-//! backslashes. A value that makes sense as it stands keeps that meaning, and so a password or a path
-//! is taken literally. `chronik-tls` tries both forms of a store's password.
+//! Kafka's image writes its variables into a properties file, so users continue lines with a backslash and double other
+//! backslashes. A value that makes sense without unescaping is left unchanged, so a password or a path is taken
+//! literally. `chronik-tls` tries both forms of a store's password.
 
 use chronik_settings::sasl::is_jaas_entry;
 use chronik_settings::{Kind, Setting};
@@ -21,7 +21,8 @@ pub(super) fn is_escaped(name: &str, value: &str) -> bool {
         return true;
     }
     let any = |is_so: fn(&Run<'_>) -> bool| runs(value).any(|run| is_so(&run));
-    // In these two, a single backslash that is not an escape shows that none was doubled.
+    // In mapping rules and `super.users`, a single backslash that is not an escape shows that the user did not double
+    // any backslash.
     match (name, row.map(|row| row.kind)) {
         ("ssl.principal.mapping.rules", _) => {
             any(|run| run.is_in_pattern() && run.is_doubled_in_pattern())
@@ -65,13 +66,14 @@ impl Run<'_> {
         digits.is_some_and(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
     }
 
-    /// Whether it stands before the slash that ends the pattern of a mapping rule.
+    /// Whether the backslashes come before the slash that ends the pattern of a mapping rule.
     fn is_in_pattern(&self) -> bool {
         let rule = self.before.rsplit("RULE:").next().unwrap_or_default();
         !rule.replace("\\/", "").contains('/')
     }
 
-    /// As it stands, `\\` matches a backslash, which a subject has only before a few special characters.
+    /// Whether the backslashes in a pattern were doubled. Taken literally, `\\` matches a backslash, which a
+    /// certificate subject contains only before a few special characters.
     fn is_doubled_in_pattern(&self) -> bool {
         match self.count {
             // `\\.` as one alternative is the usual pattern for any escaped character.
@@ -82,7 +84,8 @@ impl Run<'_> {
         }
     }
 
-    /// As it stands, `\\` is an escaped backslash, and no subject continues with what follows here.
+    /// Whether the backslashes in a principal are an escape. Taken literally, `\\` is an escaped backslash, which no
+    /// certificate subject follows with the text tested here.
     fn is_escape_in_principal(&self) -> bool {
         let principal = self.before.rsplit(';').next().unwrap_or_default();
         match self.count {

@@ -1,5 +1,5 @@
-//! What Kafka's container image does to its variables before Kafka reads them: it passes their values
-//! through a properties file, and finds stores and their passwords in a directory of secrets.
+//! Emulates how Kafka's container image prepares its variables before Kafka reads them: the image passes their values
+//! through a properties file, and finds stores and their passwords in a secrets directory.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -12,11 +12,12 @@ use crate::given::{Given, kafka, properties};
 use crate::text_file;
 
 const SECRETS: &str = "/etc/kafka/secrets";
-/// The settings that each say where a store is.
+/// The settings that can supply the key store, and those that can supply the trust store.
 const KEY_STORE: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.certificate.chain"];
 const TRUST_STORE: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
 
-/// A variable that names a file among the secrets, the setting that gets its path or content, and the store.
+/// Each row has a variable that names a file in the secrets directory, the setting that receives the file's path or
+/// content, and the settings of the store that it belongs to.
 #[rustfmt::skip]
 const SECRET_FILES: [(&str, &str, [&str; 2]); 5] = [
     ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location", KEY_STORE),
@@ -28,8 +29,8 @@ const SECRET_FILES: [(&str, &str, [&str; 2]); 5] = [
 
 type Variables = Vec<(OsString, OsString)>;
 
-/// The variables with the values that Kafka would see, without those of [`add_image_stores`].
-/// Warnings repeat no value.
+/// Returns the variables with the values that Kafka would see, without the variables that [`add_image_stores`] handles.
+/// Warnings never show a value.
 pub(super) fn rewrite(mut variables: Variables, warnings: &mut Vec<String>) -> Variables {
     variables.retain(|(variable, _)| SECRET_FILES.iter().all(|(name, ..)| variable != *name));
     for (variable, value) in &mut variables {
@@ -41,7 +42,7 @@ pub(super) fn rewrite(mut variables: Variables, warnings: &mut Vec<String>) -> V
             continue;
         };
         if !text.contains('\\') {
-            // A block of YAML ends with a line break, which Kafka trims.
+            // A YAML block scalar ends with a line break, which Kafka trims.
             if name.ends_with(".location") {
                 *value = text.trim().into();
             }
@@ -57,7 +58,7 @@ pub(super) fn rewrite(mut variables: Variables, warnings: &mut Vec<String>) -> V
     variables
 }
 
-/// Adds the stores and passwords that the image's variables name, where no source has others.
+/// Adds the stores and passwords that the image's variables name, unless another source already sets them.
 pub(in crate::given) fn add_image_stores(given: &mut Given, warnings: &mut Vec<String>) {
     let variable = |name: &str| std::env::var_os(name);
     add_stores(given, &variable, Path::new(SECRETS), warnings);
@@ -75,7 +76,8 @@ fn add_stores(
         };
         let is_location = setting == store[0];
         let other = given.iter().find(|(name, _, origin)| {
-            // A password may belong to a location in another variable of the image.
+            // A password may belong to a store whose location comes from another `KAFKA_*` variable, so that location
+            // is no conflict.
             let is_of_image = *origin == Source::KafkaEnvironment && !is_location;
             name == setting || (!is_of_image && store.iter().any(|end| name.ends_with(end)))
         });

@@ -1,5 +1,5 @@
-//! Carries the security of Kafka's controller and inter-broker listeners over to the internal
-//! listener, which does the work of both: if either has TLS, nodes require TLS.
+//! Carries the security of Kafka's controller and inter-broker listeners over to the internal listener, which replaces
+//! both. If either has TLS, the nodes require TLS.
 
 use chronik_settings::{INTERNAL_LISTENER, Setting, parse_protocol_map};
 use chronik_types::SecurityProtocol;
@@ -78,7 +78,7 @@ impl Translation<'_> {
                 )
             )
         };
-        // A name without a prefix is the controller listener's if no other listener could use it.
+        // A setting without a listener prefix belongs to the controller listener if no other listener could use it.
         let only_controller_has = |has: fn(SecurityProtocol) -> bool| {
             let mut clients = items(self.text(LISTENERS)).map(listener_name);
             protocol_of(&controller).is_some_and(has)
@@ -103,7 +103,8 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// Gives the internal listener the TLS settings of another one, unless it has its own.
+    /// Copies the TLS settings of `listener` to the internal listener, except those that are already set for the
+    /// internal listener.
     fn adopt_tls(&mut self, listener: &str, protocol: SecurityProtocol) {
         if self.text(INTERNAL_TLS).eq_ignore_ascii_case("off") {
             return;
@@ -127,7 +128,7 @@ impl Translation<'_> {
         });
         let copies: Vec<_> = copies.collect();
         self.given.extend(copies);
-        // Kafka applies the plain name only to listeners without SASL.
+        // Kafka applies `ssl.client.auth` without a listener prefix only to listeners without SASL.
         if protocol.has_sasl() && self.get("ssl.client.auth").is_some() {
             self.set_default(&internal("ssl.client.auth"), "none".to_owned(), source);
         }

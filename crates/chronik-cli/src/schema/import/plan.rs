@@ -1,4 +1,4 @@
-//! What an import changes in the target, and what prevents it.
+//! Plans the changes that an import makes in the target, and finds the conflicts that prevent the import.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,26 +13,26 @@ use super::{IMPORT, READ_WRITE, counted, describe};
 use crate::connection::registry::explain;
 use crate::{Outcome, failure};
 
-/// The subject that holds an id for a moment, so that the target never gives it out.
+/// The subject under which an id is registered briefly, so that the target never assigns that id to another schema.
 const PLACEHOLDER: &str = "_chronik-import-placeholder";
 const CONFLICTS_SHOWN_MAX: usize = 10;
 
-/// The steps, in the order of the fields.
+/// The steps of an import, which run in the order of the fields.
 #[derive(Default)]
 pub(super) struct Plan {
-    /// The scopes that get the mode IMPORT, with the own mode that they have now.
+    /// The scopes that are switched to the mode IMPORT, each with the mode that is currently set on it, if any.
     pub(super) opened: BTreeMap<String, Option<String>>,
-    /// Placeholders that a killed run has left.
+    /// The placeholder subjects that a killed run has left behind.
     pub(super) leftovers: Vec<String>,
-    /// Each is registered and deleted.
+    /// The placeholder versions, each of which is registered and then deleted.
     pub(super) placeholders: Vec<Version>,
     pub(super) versions: Vec<Version>,
     pub(super) deletions: Vec<Key>,
     pub(super) configs: BTreeMap<String, Config>,
-    /// The own modes at the end, of the opened scopes and of those whose mode changes. None is IMPORT.
+    /// The final mode of each opened scope and of each scope whose mode changes. No final mode is IMPORT.
     pub(super) modes: BTreeMap<String, Option<String>>,
     pub(super) changed_modes: usize,
-    /// How many versions of the source the target has already.
+    /// The number of source versions that the target already has.
     pub(super) present: usize,
     pub(super) warnings: Vec<String>,
 }
@@ -65,7 +65,7 @@ impl Plan {
                 None => plan.versions.push(version),
             }
         }
-        // A referenced version can be deleted only after its referrers.
+        // A referenced version can be deleted only after the versions that refer to it.
         plan.deletions.reverse();
         plan.configs = source.configs;
         plan.configs.retain(|scope, config| {
@@ -81,7 +81,8 @@ impl Plan {
         plan
     }
 
-    /// Records may still carry the ids of versions that the source has removed or hides.
+    /// Reserves the source's highest id of each context in the target, because records may still carry the ids of
+    /// versions that the source has removed or hides.
     fn reserve_ids(&mut self, source: &Snapshot, target: &Snapshot) {
         let mut highest = target.highest_ids.clone();
         for version in source.versions.values() {
@@ -109,7 +110,8 @@ impl Plan {
         }
     }
 
-    /// A whole context is opened, so that no producer takes an id that the import needs.
+    /// Chooses the scopes to switch to IMPORT. The whole context is switched, so that no producer takes an id that the
+    /// import needs.
     fn open_scopes(&mut self, target: &Snapshot) {
         let subjects = self.versions.iter().chain(&self.placeholders);
         let subjects = subjects
@@ -126,7 +128,7 @@ impl Plan {
         }
     }
 
-    /// The source's mode, or else the target's.
+    /// Chooses a scope's final mode: the source's mode, or else the target's.
     fn choose_mode(&mut self, scope: &str, source: Option<&String>, target: Option<&String>) {
         let is_lasting = |mode: &&String| *mode != IMPORT;
         let mode = source
@@ -162,8 +164,8 @@ impl Plan {
     }
 }
 
-/// Each version after those that it refers to. The highest id comes first, so that after an
-/// interruption the target gives out only higher ones.
+/// Orders the versions so that each comes after the versions that it refers to. The highest id comes first, so that
+/// after an interruption the target assigns only higher ids.
 fn order(source: &Snapshot) -> Vec<Key> {
     let mut roots: Vec<_> = source.versions.iter().collect();
     roots.sort_by_key(|(_, version)| Reverse(version.id));
@@ -239,7 +241,8 @@ pub(super) async fn check_conflicts(
     )))
 }
 
-/// Registries print the same schema differently, so the target compares texts that differ.
+/// Whether `holder` has the same schema as `definition`. If the texts differ, the target registry decides, because
+/// registries print the same schema differently.
 async fn has_content(
     registry: &Registry,
     holder: &Version,
@@ -260,7 +263,7 @@ async fn has_content(
         .await
     {
         Ok(found) if found.as_ref().is_some_and(|found| found.id == holder.id) => Ok(true),
-        // Another id has an equal schema, or none has.
+        // The lookup found the schema under another id, or did not find it.
         Ok(found) => Ok(found.is_some_and(|found| {
             (&found.definition.schema, &found.definition.references)
                 == (&own.schema, &own.references)
