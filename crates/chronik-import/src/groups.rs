@@ -1,7 +1,7 @@
-//! The groups that read the copied topics: whether they are idle, and their offsets.
+//! Checks whether the groups that consume the copied topics are idle, and copies their offsets.
 //!
-//! Keeps: offsets are written only for the topics that are being moved. They replace those that a trial
-//! has left, because records that are read twice do less harm than skipped ones.
+//! Keeps: offsets are written only for the topics that are being moved. They replace any offsets left by a trial run,
+//! because reading a record twice does less harm than skipping it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,16 +16,16 @@ use crate::observer::Observer;
 
 pub(crate) const GROUPS_AT_ONCE: usize = 16;
 
-/// What a cluster's groups do with some topics.
+/// The state of a cluster's groups with respect to a set of topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Groups {
-    /// Only the groups that have offsets of these topics.
+    /// The committed offsets by group. Only groups with offsets for these topics are included.
     pub(crate) commits: BTreeMap<String, Commits>,
-    /// The groups that have members, whatever those read.
+    /// The groups that have members, regardless of which topics the members consume.
     pub(crate) with_members: BTreeSet<String>,
     /// The share groups, whose offsets are start offsets.
     pub(crate) shares: BTreeSet<String>,
-    /// The share groups whose start offsets the cluster does not give, each with the reason.
+    /// The share groups whose start offsets could not be read, each with the reason.
     unread: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn has_members(group: &ListedGroup) -> bool {
     !matches!(group.state.as_str(), "Empty" | "Dead")
 }
 
-/// Before Kafka 2.6 the list of groups has no states.
+/// Fills in missing states with DescribeGroups, because ListGroups returns no states before Kafka 2.6.
 async fn add_states(client: &Client, listed: &mut [ListedGroup]) -> Result<(), ClientError> {
     let unknown = listed
         .iter()
@@ -52,7 +52,8 @@ async fn add_states(client: &Client, listed: &mut [ListedGroup]) -> Result<(), C
 }
 
 impl Groups {
-    /// Fails with a retriable error while a transaction holds offsets of these topics.
+    /// Reads the groups and their offsets. Fails with a retriable error while an open transaction has pending offsets
+    /// for these topics.
     pub(crate) async fn read(
         client: &Client,
         topics: &BTreeSet<&str>,
@@ -78,8 +79,8 @@ impl Groups {
         Ok(groups)
     }
 
-    /// As [`Self::read`], but it also fails while a coordinator is missing, whose groups no broker lists. A user
-    /// that may not describe `__consumer_offsets` cannot tell.
+    /// Like [`Self::read`], but also fails while a partition of `__consumer_offsets` has no leader, because no broker
+    /// lists its groups then. This check has no effect if the user may not describe `__consumer_offsets`.
     pub(crate) async fn read_whole(
         client: &Client,
         topics: &BTreeSet<&str>,
@@ -115,7 +116,7 @@ impl Groups {
         Ok(readers)
     }
 
-    /// What the target needs of these groups of the source.
+    /// Decides which offsets of these source groups must be set at the target.
     pub(crate) fn plan(&self, target: &Self) -> Plan {
         let mut plan = Plan::default();
         for (group, commits) in &self.commits {
@@ -129,7 +130,7 @@ impl Groups {
                 .any(|(at, commit)| existing(at) > Some(commit.offset));
             match (target.with_members.contains(group), is_behind) {
                 (true, true) => plan.busy.push(group.clone()),
-                // Its consumers have moved already.
+                // The group's consumers have already moved to the target.
                 (true, false) => plan.kept.extend(is_ahead.then(|| group.clone())),
                 (false, _) => {
                     plan.replaced.extend(is_ahead.then(|| group.clone()));
@@ -148,12 +149,13 @@ pub(crate) struct Plan {
     pub(crate) busy: Vec<String>,
     /// Groups that have members and later offsets at the target.
     pub(crate) kept: Vec<String>,
-    /// Groups of `commits` that have later offsets at the target.
+    /// The groups in `commits` whose later offsets at the target will be overwritten.
     pub(crate) replaced: Vec<String>,
 }
 
 impl Endpoint {
-    /// Gives this cluster's groups the offsets that `from` has of these topics, or returns what prevents that.
+    /// Sets this cluster's group offsets for these topics to the offsets in `from`. If that is not possible yet,
+    /// returns a description of what to wait for.
     pub(crate) async fn set_offsets(
         &self,
         from: &Groups,
@@ -184,7 +186,8 @@ impl Endpoint {
             if let Some(starts) = plan.commits.remove(name)
                 && let Err(error) = set_start_offsets(client, name, &starts).await
             {
-                // A cluster may have no share groups at all, which is no reason to keep the topics.
+                // The cluster may not support share groups at all. That only causes a warning, so that the topics can
+                // still be moved.
                 if error.root().is_retriable() {
                     return Err(self.error(error));
                 }
@@ -204,7 +207,7 @@ impl Endpoint {
     }
 }
 
-/// For a share group that has no members.
+/// Sets the start offsets of a share group that has no members.
 pub(crate) async fn set_start_offsets(
     client: &Client,
     group: &str,
@@ -246,7 +249,7 @@ pub(crate) async fn commit(
         .map(drop)
 }
 
-/// Makes several calls at a time, up to the first failure.
+/// Runs `call` for each item, several at a time, and stops at the first failure.
 pub(crate) async fn for_each<A, T: Send + 'static, F>(
     client: &Client,
     mut items: impl Iterator<Item = A>,

@@ -1,4 +1,5 @@
-//! Whether a selection of the source's topics is complete. Kafka leaves out, without a word, what a user may not describe.
+//! Checks whether a selection of the source's topics is complete. Kafka silently omits the topics that a user may not
+//! describe.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::selection::Selection;
 const NO_SUCH_TOPIC: &str = "__no_such_topic";
 
 impl Endpoint {
-    /// What a selection among the `visible` topics of this source leaves out, or may leave out.
+    /// Reports the topics that are, or may be, missing from a selection among this source's `visible` topics.
     pub(crate) async fn check_selection(
         &self,
         selection: &Selection,
@@ -33,13 +34,13 @@ impl Endpoint {
         Ok(findings)
     }
 
-    /// Those that are known to be hidden, and why there may be more.
+    /// Returns the topics that are known to be hidden, and a warning if there may be more.
     async fn hidden_topics(
         &self,
         visible: &BTreeMap<String, Topic>,
     ) -> Result<(Vec<String>, Option<String>), Error> {
         let client = &self.client;
-        // The list of logs is not filtered by topic.
+        // DescribeLogDirs lists topics regardless of the user's ACLs on them.
         let stored = client.stored_topics().await;
         let others = stored
             .iter()
@@ -76,7 +77,7 @@ impl Endpoint {
 }
 
 impl Migration<'_> {
-    /// Warns of what the selection leaves out. Returns what keeps it from being complete.
+    /// Warns about the topics that the selection leaves out. Returns the blockers as one message, if there are any.
     pub async fn check_selection(
         &self,
         selection: &Selection,
@@ -96,7 +97,7 @@ impl Migration<'_> {
         Ok(self.warn_of(&findings))
     }
 
-    /// Warns of the notes, and returns the blockers.
+    /// Reports each note as a warning. Returns the blockers as one message, if there are any.
     pub(crate) fn warn_of(&self, findings: &[Finding]) -> Option<String> {
         let (blockers, notes): (Vec<_>, Vec<_>) =
             findings.iter().partition(|finding| finding.is_blocker);

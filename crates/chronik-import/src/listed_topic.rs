@@ -1,4 +1,4 @@
-//! A topic as a backup has it.
+//! The summary of a topic in a backup.
 
 use chronik_remote::CatalogTopic;
 use chronik_types::Timestamp;
@@ -6,20 +6,20 @@ use chronik_types::Timestamp;
 /// The newest state of a topic in a backup.
 #[derive(Clone, Debug)]
 pub struct ListedTopic {
-    /// As the catalog has it.
+    /// The topic's entry in the catalog.
     pub topic: CatalogTopic,
-    /// Whether it has `chronik.remote.backup=false`.
+    /// Whether the topic has `chronik.remote.backup=false`.
     pub has_opted_out: bool,
-    /// Of its stored batches.
+    /// The total size of the stored batches.
     pub bytes: u64,
-    /// From each partition's log start to its end.
+    /// The number of offsets from log start to log end, summed over the partitions.
     pub offsets: i64,
-    /// The most that a partition has, with the newest.
+    /// The largest number of generations in any partition, including the current generation.
     pub generations: usize,
     /// The earliest time that can be restored.
     pub earliest: Timestamp,
-    /// It has every record that was committed before this time; 0 if that was never so.
+    /// The backup has every record that was committed before this time. 0 if the backup has never been complete.
     pub covered: Timestamp,
-    /// Whether a manifest is missing or corrupt. Its partition is not counted.
+    /// Whether a manifest is missing or corrupt. That manifest's partition is left out of the totals.
     pub is_damaged: bool,
 }

@@ -14,12 +14,12 @@ pub struct Migration<'a> {
     pub(crate) source: Endpoint,
     pub(crate) target: Endpoint,
     pub(crate) observer: &'a dyn Observer,
-    /// The warnings that a later step may find again.
+    /// The warnings already shown, so that a later step does not repeat them.
     warned: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Migration<'a> {
-    /// Sends no request yet.
+    /// Creates a migration without sending any request.
     pub fn new(source: Client, target: Client, observer: &'a dyn Observer) -> Self {
         Self {
             source: Endpoint::new(source, Side::Source),

@@ -1,56 +1,57 @@
-//! What a step reports while it runs.
+//! Progress reports and messages from a running step.
 
 use std::time::Duration;
 
 use chronik_types::Timestamp;
 
-/// Receives what the operator should see while a step runs.
+/// Receives messages and progress reports for the operator while a step runs.
 pub trait Observer {
-    /// Something that was done, or that the step waits for.
+    /// Reports what the step has done, or what it is waiting for.
     fn notice(&self, text: &str);
-    /// Something that the operator may have to act on.
+    /// Reports a problem that the operator may have to act on.
     fn warning(&self, text: &str);
-    /// The state of a copy, about once a second.
+    /// Reports the progress of a copy, about once a second.
     fn copying(&self, progress: &CopyProgress);
-    /// How many partitions have been compared.
+    /// Reports how many partitions have been compared.
     fn verifying(&self, done: usize, total: usize);
-    /// What a running copy has followed beside the records, after each interval.
+    /// Reports, after each interval, how far a running copy has synchronized topics and group offsets.
     fn following(&self, _: &Followed) {}
-    /// How many records have been copied back.
+    /// Reports how many records have been copied back to the source.
     fn returning(&self, _: u64) {}
-    /// Of how many partitions the manifests have been read from a backup, and how many there are.
+    /// Reports the number of partitions whose manifests have been read from a backup, and the total number.
     fn planning(&self, _: usize, _: usize) {}
-    /// How many bytes of a backup have been checked, and how many there are.
+    /// Reports the number of bytes of a backup that have been checked, and the total number.
     fn checking(&self, _: u64, _: u64) {}
 }
 
 /// The state of a running copy.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CopyProgress {
-    /// Committed by the target in this run.
+    /// The bytes that the target has committed in this run.
     pub bytes: u64,
-    /// Over the last ten seconds.
+    /// The average rate over the last ten seconds.
     pub bytes_per_second: u64,
-    /// The offsets that the source has and the target lacks.
+    /// The number of offsets that the source has and the target lacks.
     pub lag: u64,
-    /// The target has all that the source had this long ago. It grows from the start until the first catch-up.
+    /// The lag as a time: the target has every record that the source had this long ago. Until the copy first catches
+    /// up, this is the time since it started.
     pub lag_time: Duration,
-    /// At that rate; `None` while nothing is being copied.
+    /// The estimated time to finish at the current rate. `None` while nothing is being copied.
     pub time_left: Option<Duration>,
-    /// How many partitions are held up, and the cause for the first.
+    /// The number of blocked partitions, and the reason why the first is blocked.
     pub waiting: Option<(usize, String)>,
-    /// How many partitions have stopped for good.
+    /// The number of partitions that have stopped permanently.
     pub stopped: usize,
-    /// How many are being copied, including those that are held up.
+    /// The number of partitions being copied, including blocked ones.
     pub running: usize,
-    /// How many belong to promoted topics.
+    /// The number of partitions that belong to promoted topics.
     pub promoted: usize,
 }
 
-/// The state of what a copy follows beside the records.
+/// How far a running copy has synchronized topics and group offsets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Followed {
-    /// New topics that cannot be copied, and topics whose new partitions cannot.
+    /// The number of new topics that cannot be copied, plus the topics whose new partitions cannot be copied.
     pub skipped_topics: usize,
     /// The start of the last round that copied the offsets of all groups.
     pub groups_copied_at: Option<Timestamp>,

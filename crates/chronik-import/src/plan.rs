@@ -1,6 +1,6 @@
-//! What a move would take, and what would stop it or be left behind.
+//! Estimates the time and disk space for a migration, and reports what would block it or be left behind.
 //!
-//! Keeps: neither cluster is changed, and what the user may not read is reported instead of ending the plan.
+//! Keeps: neither cluster is changed. A missing permission is reported as a finding and does not abort the plan.
 
 mod features;
 mod rights;
@@ -30,47 +30,47 @@ use crate::topics::{Defaults, Survey, replication_factor};
 
 /// The copies should leave this share of the target's free space, in percent.
 const SPARE_PERCENT: u64 = 20;
-/// At each broker.
+/// The number of concurrent fetches per broker when checking message formats.
 const FORMAT_READS_AT_ONCE: usize = 32;
 
 /// The options of the copy that is planned.
 #[derive(Clone, Copy, Debug)]
 pub struct PlanOptions {
-    /// For topics that have no copy yet.
+    /// The replication factor for topics that have no copy yet.
     pub replication_factor: Option<i16>,
-    /// Bytes per second, for the time.
+    /// The copy rate in bytes per second, which is used to estimate the duration.
     pub rate: u64,
 }
 
 /// One topic of the source.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicPlan {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: i32,
-    /// How many replicas its copy has or would get.
+    /// The replication factor that the topic's copy has or would get.
     pub replicas: i16,
-    /// Of one replica, if the source says.
+    /// The size of one replica of the topic, if the source reports it.
     pub bytes: Option<u64>,
-    /// What the target has of that.
+    /// How many of these bytes the target already has.
     pub copied_bytes: u64,
 }
 
 /// The result of [`plan`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MovePlan {
-    /// By name.
+    /// The topics, sorted by name.
     pub topics: Vec<TopicPlan>,
-    /// What remains to be copied of the topics whose size is known.
+    /// The bytes that remain to be copied, for the topics whose size is known.
     pub bytes: u64,
-    /// The same with all replicas.
+    /// The disk space that `bytes` takes with all replicas.
     pub disk_bytes: u64,
-    /// On all nodes of the target.
+    /// The free disk space of all the target's nodes together.
     pub free_bytes: Option<u64>,
-    /// For `bytes` at the rate.
+    /// The time needed to copy `bytes` at the given rate.
     pub time: Duration,
-    /// Blockers first.
+    /// The findings, with the blockers first.
     pub findings: Vec<Finding>,
 }
 
@@ -80,7 +80,7 @@ struct Planner {
     findings: Vec<Finding>,
 }
 
-/// Without a target, only the source is checked.
+/// Plans a migration. Without a target, only the source is checked.
 pub async fn plan(
     source: Client,
     target: Option<Client>,
@@ -114,14 +114,14 @@ impl Planner {
         });
     }
 
-    /// Adds a blocker, if it applies to a name.
+    /// Adds a blocker, unless `names` is empty.
     fn block(&mut self, kind: &'static str, text: &str, names: Vec<String>) {
         if !names.is_empty() {
             self.add(kind, true, text, names);
         }
     }
 
-    /// Adds a note, if it applies to a name.
+    /// Adds a note, unless `names` is empty.
     fn note(&mut self, kind: &'static str, text: &str, names: Vec<String>) {
         if !names.is_empty() {
             self.add(kind, false, text, names);
@@ -175,7 +175,7 @@ impl Planner {
             .await)
     }
 
-    /// Returns the replication factors of the new copies.
+    /// Checks that the target would create the missing topics, and returns their replication factors.
     async fn check_creation(
         &mut self,
         cluster: &str,
@@ -198,7 +198,7 @@ impl Planner {
             keeps_state: false,
         };
         if let Some((target, name)) = self.target.as_ref().zip(survey.absent.first())
-            // A refusal is reported below, with each topic.
+            // An error is ignored here, because the validation below reports it for each topic.
             && let Ok(found) = target.defaults(name).await
         {
             defaults = found;
@@ -259,7 +259,7 @@ impl Planner {
         Ok(replicas.collect_btree())
     }
 
-    /// A promotion would wait for such a transaction for ever.
+    /// Reports hanging transactions, because a promotion would wait for them for ever.
     async fn check_hanging(&mut self, names: &[String]) {
         let is_selected = |topic: &String| names.binary_search(topic).is_ok();
         let found = match self.source.client.open_transactions(None).await {
@@ -301,7 +301,7 @@ impl Planner {
         );
     }
 
-    /// Reads the oldest batch of each partition.
+    /// Checks for message formats 0 and 1 by reading the oldest batch of each partition.
     async fn check_formats(&mut self, names: &[String], originals: &BTreeMap<String, Topic>) {
         let topics = names
             .iter()
@@ -410,7 +410,8 @@ async fn free_bytes(client: &Client) -> Option<u64> {
     Some(free)
 }
 
-/// One request for each partition, because only the first one of a response gets a batch beyond the limit.
+/// Returns whether each partition's oldest batch has an old message format. Sends one Fetch per partition, because only
+/// the first partition of a response gets a batch that exceeds the size limit.
 async fn have_old_format(
     connection: Connection,
     wanted: Vec<(Route, i64)>,

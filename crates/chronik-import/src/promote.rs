@@ -29,11 +29,12 @@ use crate::topics::IfAbsent;
 /// How a promotion behaves.
 #[derive(Clone, Copy, Debug)]
 pub struct PromoteOptions {
-    /// For topics that have no copy yet.
+    /// The replication factor for topics that have no copy yet.
     pub replication_factor: Option<i16>,
-    /// How it waits for the source.
+    /// How to wait for the source's clients to stop.
     pub quiet: QuietOptions,
-    /// Whether retention settings and compacted topics are compared first. Only their copies can miss a deletion.
+    /// Whether retention settings and the records of compacted topics are compared first. Only the copy of a compacted
+    /// topic can miss a deletion.
     pub verifies: bool,
     /// Whether the transactional ids are copied, with the outcomes of their last transactions.
     pub brings_transactions: bool,
@@ -46,16 +47,17 @@ pub struct Promoted {
     pub topics: Vec<String>,
     /// The topics that were promoted before.
     pub earlier: Vec<String>,
-    /// The groups that have offsets of `topics`.
+    /// The groups that have offsets for `topics`.
     pub groups: Vec<String>,
     /// How many transactional ids were copied.
     pub transactions: usize,
-    /// How the clusters differ afterwards. None is a blocker.
+    /// The differences that remain between the clusters. None of them is a blocker.
     pub findings: Vec<Finding>,
 }
 
 impl Migration<'_> {
-    /// Returns once the selected topics take writes. An error says whether they do.
+    /// Promotes the selected topics, and returns once they accept writes. An error's message says whether they were
+    /// promoted.
     pub async fn promote(
         &self,
         selection: &Selection,
@@ -72,7 +74,7 @@ impl Migration<'_> {
         }
         let mut copied: Option<(Pending, (Vec<Bounds>, Groups))> = None;
         let (earlier, pending, quiet) = loop {
-            // It also brings the topics, partitions and settings that the source has got during the wait.
+            // This also picks up the topics, partitions and settings that were added at the source during the wait.
             let topics = self
                 .open(selection, IfAbsent::Create(options.replication_factor))
                 .await?;
@@ -136,7 +138,7 @@ impl Migration<'_> {
         }
         let checked = async {
             self.target.await_promotion(&partitions).await?;
-            // A running copy may have brought a late transaction without its marker.
+            // A copy that is still running may have imported a late transaction without its marker.
             self.target.abort_imported_transactions(&partitions).await?;
             let scope = Scope {
                 has_groups: options.quiet.brings_groups,
@@ -166,7 +168,8 @@ impl Migration<'_> {
             )));
         }
         if options.brings_transactions && quiet.is_none() {
-            // The first run may have lacked a right, or the feature level.
+            // The topics were promoted by an earlier run, which may have lacked the permission or the feature level to
+            // copy the ids.
             promoted.transactions = Box::pin(self.copy_transactions()).await?;
         }
         let unrecorded = earlier
@@ -197,7 +200,7 @@ impl Migration<'_> {
         );
     }
 
-    /// Refuses at once what waiting cannot mend.
+    /// Fails immediately on problems that waiting cannot fix.
     async fn check_start(&self, pending: &Pending, options: PromoteOptions) -> Result<(), Error> {
         for topic in &pending.topics {
             let name = &topic.name;
@@ -272,7 +275,7 @@ impl Migration<'_> {
         }
     }
 
-    /// Copies the topics whose offsets at the source are no longer those that were `copied`.
+    /// Copies the topics whose current offsets at the source differ from `copied`.
     async fn copy_rest(
         &self,
         pending: &Pending,
@@ -308,7 +311,7 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Refuses a copy that has missed a marker or a tombstone. Returns whether records were read for that.
+    /// Fails if the copy has missed a transaction marker or a tombstone. Returns whether the check had to read records.
     async fn check_copy(&self, pending: &Pending, options: PromoteOptions) -> Result<bool, Error> {
         let bounds = self.target.bounds(&pending.partitions).await?;
         if let Some(names) = pending.partitions_where(|at| bounds[at].stable < bounds[at].end)
@@ -332,7 +335,8 @@ impl Migration<'_> {
         }
     }
 
-    /// The partitions that the source has beyond these ends, with the offsets.
+    /// Lists the partitions in which the source has records beyond these end offsets, each with the range of new
+    /// offsets.
     async fn written_since(
         &self,
         partitions: &[Partition],

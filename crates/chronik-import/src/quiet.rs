@@ -1,4 +1,5 @@
-//! Whether the clients of some topics have stopped: no write, no open transaction, no commit and no member.
+//! Detects whether the clients of some topics have stopped. The cluster is quiet once these topics have no writes, open
+//! transactions, offset commits or consumers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,18 +19,18 @@ use crate::topic_copy::TopicCopy;
 /// The shortest time between two observations of a busy cluster.
 const BUSY_WAIT: Duration = Duration::from_millis(250);
 
-/// How a command waits for the clients of the cluster that they leave.
+/// How a command waits for clients to stop at the cluster that they are leaving.
 #[derive(Clone, Copy, Debug)]
 pub struct QuietOptions {
-    /// How long that cluster must be unchanged.
+    /// How long the cluster must stay unchanged to count as quiet.
     pub idle: Duration,
-    /// How long to wait for that.
+    /// The longest time to wait for the cluster to become quiet.
     pub timeout: Duration,
-    /// Whether its groups are waited for, and their offsets copied.
+    /// Whether to wait for the cluster's groups too, and to copy their offsets.
     pub brings_groups: bool,
 }
 
-/// A cluster at one moment.
+/// The partition offsets and groups of a cluster at one moment.
 pub(crate) struct Observation {
     pub(crate) at: Instant,
     pub(crate) bounds: Vec<Bounds>,
@@ -65,7 +66,7 @@ impl Pending {
         found.peek().is_some().then(|| some_of(found))
     }
 
-    /// What keeps the cluster from being quiet at one moment.
+    /// Returns the reasons why a single observation is not quiet.
     pub(crate) fn busy_at(&self, seen: &Observation) -> Vec<String> {
         let open = self.partitions_where(|at| seen.bounds[at].stable < seen.bounds[at].end);
         let readers = (!seen.readers.is_empty()).then(|| some_of(&seen.readers));
@@ -77,7 +78,7 @@ impl Pending {
         reasons.into_iter().flatten().collect()
     }
 
-    /// What has changed between two moments.
+    /// Returns the writes and offset commits between two observations, as reasons to wait.
     pub(crate) fn changed(&self, before: &Observation, after: &Observation) -> Vec<String> {
         let written = self.partitions_where(|at| before.bounds[at].end != after.bounds[at].end);
         let groups = before.groups.as_ref().ok().zip(after.groups.as_ref().ok());
@@ -95,17 +96,17 @@ impl Pending {
 fn committing<'a>(before: &'a Groups, after: &'a Groups) -> Vec<&'a String> {
     let commits = after.commits.iter();
     let changed = commits.filter(|(name, commits)| before.commits.get(*name) != Some(commits));
-    // A coordinator that has just moved lists none of its groups.
+    // A coordinator that has just moved lists none of its groups, so a missing group counts as changed.
     let unlisted = (before.commits.keys()).filter(|name| !after.commits.contains_key(*name));
     changed.map(|(name, _)| name).chain(unlisted).collect()
 }
 
-/// Tells what a command waits for, and ends the wait at its timeout.
+/// Reports what a command is waiting for, and ends the wait at the timeout.
 pub(crate) struct Wait<'a> {
     endpoint: &'a Endpoint,
     observer: &'a dyn Observer,
     options: QuietOptions,
-    /// How the error of a timeout begins.
+    /// The beginning of the timeout's error message, such as "nothing was promoted".
     undone: &'static str,
     deadline: Instant,
     told: String,
@@ -149,7 +150,8 @@ impl<'a> Wait<'a> {
         })
     }
 
-    /// The next observation, and what to wait for; nothing if the cluster was quiet for the idle time.
+    /// Takes the next observation, and returns it with the reasons to keep waiting. There are no reasons if the cluster
+    /// was quiet for the idle time.
     pub(crate) async fn observe_after(
         &self,
         pending: &Pending,

@@ -1,4 +1,4 @@
-//! Reads a range of one partition on one side, batch by batch.
+//! Reads an offset range of one partition from the source or the target, batch by batch.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use crate::route::{Fault, Partition};
 
 const FETCH_BYTES: i32 = 1 << 20;
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
-/// An older Kafka can compact away the last batches of a log. After this many empty responses in a row,
-/// each of which takes the wait, the rest of the range counts as missing.
+/// An older Kafka can compact away the last batches of a log. After this many empty responses in a row, each taking
+/// `EMPTY_RESPONSE_WAIT`, the rest of the range counts as missing.
 const EMPTY_RESPONSES_MAX: u32 = 6;
 const EMPTY_RESPONSE_WAIT: Duration = Duration::from_millis(500);
 
@@ -43,11 +43,11 @@ pub(crate) struct Reader<'a> {
     range: std::ops::Range<i64>,
     position: i64,
     fetched: VecDeque<Batch>,
-    /// The records of the batch that [`Self::next_record`] has opened.
+    /// The remaining records of the batch that [`Self::next_record`] is reading.
     open: Option<RecordIter>,
-    /// The end of the last batch before or in which compaction has removed a record.
+    /// The end offset of the last batch that has a gap from compaction, either inside it or right before it.
     pub(crate) compacted_end: i64,
-    /// Whether the rest of the range was given up after empty responses.
+    /// Whether the rest of the range was skipped after too many empty responses.
     has_skipped: bool,
 }
 
@@ -91,7 +91,8 @@ impl<'a> Reader<'a> {
                 clock.sleep_until(asked + EMPTY_RESPONSE_WAIT).await;
                 empty_responses += 1;
             } else if clock.now().since(progressed) > self.endpoint.client.options().patience {
-                // Tiered storage also responds without records while it loads them.
+                // A leader also returns empty responses while it loads records from tiered storage, so the read fails
+                // only after a timeout.
                 let side = self.endpoint.side;
                 let text = format!("{side}: the leader returns no records at offset {before}");
                 return Err(ReadError::Failed(text));
@@ -119,7 +120,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// As [`Self::next_record`], but fails instead of giving up the rest of the range.
+    /// Like [`Self::next_record`], but fails instead of skipping the rest of the range.
     pub(crate) async fn next_whole(&mut self) -> Result<Option<Record>, ReadError> {
         match self.next_record().await? {
             None if self.has_skipped => Err(ReadError::Failed(format!(
@@ -130,7 +131,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The compression of the batch of the last record.
+    /// The compression codec of the batch that the last record came from.
     pub(crate) fn codec(&self) -> Codec {
         let codec = self
             .open
@@ -182,7 +183,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Retries within the client's patience.
+    /// Fetches at the current position, and retries until the client's `patience` has elapsed.
     async fn fetch(&self) -> Result<PartitionData, ReadError> {
         let Endpoint { client, side, .. } = self.endpoint;
         let deadline = self.endpoint.clock.now() + client.options().patience;
@@ -191,7 +192,7 @@ impl<'a> Reader<'a> {
             let fault = match route {
                 Ok(route) => match self.fetch_once(route).await {
                     Ok(Some(data)) => return Ok(data),
-                    // A quota has emptied the response, and the broker holds the next request back.
+                    // The broker returned an empty response because of a quota, and will throttle the next request.
                     Ok(None) => Fault::Transient(format!("{side}: the partition was not returned")),
                     Err(error) if requests::is_out_of_range(&error) => {
                         return Err(ReadError::Trimmed);

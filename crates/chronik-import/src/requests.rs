@@ -1,4 +1,4 @@
-//! Fetch, ListOffsets and ImportBatches for many partitions of one leader; one attempt each.
+//! Sends Fetch, ListOffsets and ImportBatches for many partitions of one leader, without retries.
 //!
 //! Batches stay as they are on the wire, with markers and aborted records.
 
@@ -38,14 +38,14 @@ fn is_same_topic<A>(a: &(Route, A), b: &(Route, A)) -> bool {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FetchLimits {
-    /// Of the whole response, and of each partition. The first batch may be larger.
+    /// The size limit of the whole response, and of each partition. The first batch may exceed it.
     pub(crate) bytes: i32,
     pub(crate) wait: Duration,
     pub(crate) isolation: IsolationLevel,
 }
 
-/// Fetches at these offsets. A partition is `None` if the response leaves it out, as a quota does.
-/// The leader refuses another leader epoch and, from Kafka 3.1 on, another topic id.
+/// Fetches at these offsets. A partition's result is `None` if the response omits it, as happens under a quota. The
+/// leader rejects a mismatched leader epoch and, from Kafka 3.1 on, a mismatched topic id.
 pub(crate) async fn fetch(
     connection: &Connection,
     wanted: &[(Route, i64)],
@@ -54,7 +54,7 @@ pub(crate) async fn fetch(
     fetch_at_most(connection, wanted, limits, limits.bytes).await
 }
 
-/// As [`fetch`], with a lower limit for each partition.
+/// Like [`fetch`], but with a lower size limit for each partition.
 pub(crate) async fn fetch_at_most(
     connection: &Connection,
     wanted: &[(Route, i64)],
@@ -108,7 +108,7 @@ pub(crate) async fn fetch_at_most(
     Ok(results.collect())
 }
 
-/// Either is -1 if no record is as asked.
+/// A result of ListOffsets. Either field is -1 if no record matches the query.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Listed {
     pub(crate) offset: i64,
@@ -173,7 +173,7 @@ pub(crate) async fn list_offsets(
 /// What one request imports into a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Import {
-    /// Where the log must end; -1 with no batches for any end.
+    /// The log end offset that the partition must have. In an import without batches, -1 accepts any offset.
     pub(crate) expected_end: i64,
     /// The source's log start offset, or -1.
     pub(crate) log_start: i64,
@@ -243,7 +243,7 @@ fn imported(result: &ImportResult) -> Result<Imported, Fault> {
     }
 }
 
-/// The offsets of importing partitions, each with the connection to its leader.
+/// Returns the offsets of importing partitions, each with the connection to its leader.
 pub(crate) async fn probe(
     connection: Connection,
     routes: Vec<(Route, ())>,

@@ -53,7 +53,7 @@ use crate::settings;
 use crate::target::NewCopy;
 use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
 
-/// Adds the remedy for an object that is missing or corrupt.
+/// Formats the error, and adds the remedy if an object is missing or corrupt.
 fn explained(error: &ArchiveError) -> String {
     match error.is_damage() {
         true => format!(
@@ -74,7 +74,7 @@ pub struct Restore<'a> {
     backup: Backup,
     /// See [`Moment::age`].
     at_age: Option<i64>,
-    /// The topics of the target's own backup, if the same store has one beside `backup`.
+    /// The topics in the target's own backup, if the same store holds that in addition to `backup`.
     own_topics: Vec<String>,
     target: Endpoint,
     observer: &'a dyn Observer,
@@ -84,22 +84,22 @@ pub struct Restore<'a> {
 /// What a restore has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restored {
-    /// Committed by the target in this run.
+    /// The bytes that the target has committed in this run.
     pub bytes: u64,
-    /// The topics that take writes since this run.
+    /// The topics that this run has made writable.
     pub topics: Vec<String>,
     /// The groups whose offsets were set.
     pub groups: Vec<String>,
     /// The dynamic settings that were set.
     pub settings: SettingsPlan,
-    /// Those of `topics` that are tables. One whose folder has the former topic's rows is stopped.
+    /// The tables among `topics`. A table is stopped if its folder still has the rows of the former topic.
     pub tables: Vec<String>,
     /// The topics that are still read-only, each with the reason.
     pub failed: BTreeMap<String, String>,
 }
 
 impl<'a> Restore<'a> {
-    /// Opens the backup of the named cluster, or else of the only one that is meant, as it was at a time or is now.
+    /// Opens the backup that `Source::only` selects, in its state at the requested time or else in its latest state.
     pub async fn open(
         store: &Store,
         source: &Source,
@@ -127,12 +127,12 @@ impl<'a> Restore<'a> {
         self.backup.archive.cluster().to_string()
     }
 
-    /// The objects that were passed over so far.
+    /// The damaged objects that have been skipped so far.
     pub fn damaged(&self) -> Vec<DamagedObject> {
         self.damaged.borrow().clone()
     }
 
-    /// At once, because a run that resumes does not come to the object again.
+    /// Reports damaged objects immediately, because a resumed run will not read them again.
     fn report(&self, damaged: impl IntoIterator<Item = DamagedObject>) {
         for object in damaged {
             self.observer.notice(&object.to_string());
@@ -149,7 +149,8 @@ impl<'a> Restore<'a> {
         }
     }
 
-    /// Looks for the chunks of a plan, and reads the groups' offsets. Reads no records, and changes nothing.
+    /// Performs a dry run: checks that the plan's chunks exist, and reads the groups' offsets. Reads no records, and
+    /// changes nothing.
     pub async fn rehearse(
         &self,
         plan: &[PlannedTopic],
@@ -196,10 +197,11 @@ impl<'a> Restore<'a> {
             .filter(|topic| topic.state != TargetState::Restored))
         .collect();
         let mut restored = Restored::default();
-        // Before anything is created, because a damaged snapshot needs the operator's decision.
+        // The offsets are read before anything is created, because a damaged snapshot needs the operator's decision.
         let offsets = self.read_offsets(&plan, options).await?;
         self.create_acls(security).await?;
-        // Topics then inherit what they inherited before. A group's settings can name a topic.
+        // Cluster settings come before the topics, so that these inherit the same defaults as before. Group settings
+        // come after the topics, because they can name a topic.
         self.set_settings(settings, true, &mut restored.settings)
             .await?;
         self.create(&plan, options).await?;
@@ -217,7 +219,8 @@ impl<'a> Restore<'a> {
         restored.groups = self.set_offsets(&topics, offsets, options).await?;
         self.create_users_and_quotas(security).await?;
         restored.topics = topics.iter().map(|(topic, _)| topic.name.clone()).collect();
-        // Validation needs the registry, and must be on before a topic takes writes.
+        // `_schemas` is promoted first, because schema validation needs the registry and must be on before a topic
+        // accepts writes.
         let (schemas, others): (Vec<_>, _) = topics
             .into_iter()
             .partition(|pair| pair.0.is_registry_topic());
@@ -277,7 +280,8 @@ impl<'a> Restore<'a> {
             let (_, entries) = planned.settings();
             let mut settings =
                 settings::translate(&entries, &defaults.configs, replicas, defaults.can_tier);
-            // Under another name it would start a second table, and without its schemas one with wrong columns.
+            // A renamed topic would start a second table, and a topic without its schemas would start a table with
+            // wrong columns.
             if planned.name == planned.original.name
                 && has_schemas
                 && let Some(mode) = planned.original.setting(table::MODE)
@@ -311,7 +315,8 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    /// A run that resumes may have other settings than the first, as after its warning of retention.
+    /// Applies `--config` to partly restored topics. A resumed run may be given other settings than the first, for
+    /// example after a warning about retention.
     async fn replace_settings(
         &self,
         plan: &[&PlannedTopic],
@@ -333,7 +338,8 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    /// A client may have created one of the names meanwhile, and a node may not know the new topics yet.
+    /// Waits until the target's metadata has the new topics. Fails if a client has meanwhile created a topic with one
+    /// of their names.
     async fn await_topics<'p>(
         &self,
         plan: &[&'p PlannedTopic],
@@ -365,7 +371,8 @@ impl<'a> Restore<'a> {
         Ok(topics)
     }
 
-    /// A target that refuses schema validation still gets the records.
+    /// Turns on the topic's schema validation. If the target rejects the settings, only warns, so that the records are
+    /// still restored.
     async fn set_validation(&self, planned: &PlannedTopic) -> Result<(), Error> {
         let (entries, _) = planned.settings();
         let settings = entries

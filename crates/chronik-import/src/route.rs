@@ -1,4 +1,4 @@
-//! A copied partition, its leader on one side, and why a request for it has failed.
+//! A copied partition, its leader at the source or the target, and the ways in which a request for it can fail.
 
 use std::fmt;
 use std::sync::Arc;
@@ -50,26 +50,26 @@ impl fmt::Display for Partition {
     }
 }
 
-/// A partition with its leader on one side.
+/// A partition with its leader at the source or the target.
 #[derive(Clone, Debug)]
 pub(crate) struct Route {
     pub(crate) partition: Partition,
     pub(crate) leader: Leader,
 }
 
-/// Why a partition cannot go on now.
+/// Why a partition cannot make progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Fault {
     /// Another attempt may succeed.
     Transient(String),
-    /// The topic is unknown: deleted, or a node has not heard of it yet.
+    /// The topic is unknown, either because it was deleted or because a node's metadata does not have it yet.
     Missing(String),
-    /// It passes only if somebody acts, as with a missing right.
+    /// The fault persists until an operator fixes it, as with a missing permission.
     Refused(String),
     Permanent(String),
-    /// TLS or the login has failed, which no partition will get past once its connection ends.
+    /// TLS or authentication has failed. Every other partition will fail too once its connection ends.
     Login(String),
-    /// The target's topic takes no more imports.
+    /// The topic at the target is promoted, and accepts no more imports.
     Promoted,
 }
 
@@ -94,7 +94,8 @@ impl Fault {
                 ..
             }
             | ClientError::Malformed { .. } => Self::Refused(text),
-            // Other servers have errors of their own, such as for a quota.
+            // The source may be another Kafka implementation with its own errors, such as for a quota, so they do not
+            // count as permanent.
             ClientError::Refused { .. } if side == Side::Source => Self::Refused(text),
             _ => Self::Permanent(text),
         }
@@ -127,7 +128,7 @@ pub(crate) struct Bounds {
     pub(crate) end: i64,
 }
 
-/// Routes for a request that needs nothing else about a partition.
+/// Pairs each route with `()`, for a request that has no other per-partition arguments.
 pub(crate) fn with_nothing(routes: &Results<Route>) -> Results<(Route, ())> {
     let routes = routes.iter().cloned();
     routes.map(|route| Ok((route?, ()))).collect()

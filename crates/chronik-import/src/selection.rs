@@ -1,4 +1,4 @@
-//! Which topics a command is about.
+//! Selects the topics that a command applies to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,8 @@ const NEVER_COPIED: [&str; 4] = [
     "__remote_log_metadata",
 ];
 
-/// The beginnings of the names that a vendor's own services use. Such a topic is selected only by its name.
+/// Name prefixes of the topics that vendors use for their own services. Such a topic is selected only if it is named
+/// explicitly.
 const VENDORS: [&str; 17] = [
     "__amazon_msk_",
     "__confluent.support.",
@@ -43,9 +44,10 @@ const VENDORS: [&str; 17] = [
 pub struct Pattern(Regex, String);
 
 impl Pattern {
-    /// The error says what is wrong with the expression.
+    /// Parses a pattern. The error says what is wrong with the expression.
     pub fn parse(text: &str) -> Result<Self, String> {
-        // Alone first: `a)|(b` is valid only within the anchors, and would escape them.
+        // The text is first compiled on its own, because an expression such as `a)|(b` is valid only inside the anchors
+        // and would escape them.
         let whole = Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$")));
         whole
             .map(|whole| Self(whole, text.to_owned()))
@@ -53,16 +55,16 @@ impl Pattern {
     }
 }
 
-/// The topics that a command is about.
+/// The topics that a command applies to.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
     /// `None` selects all topics that match `pattern`.
     pub names: Option<BTreeSet<String>>,
     /// `None` matches every name.
     pub pattern: Option<Pattern>,
-    /// Left out in either case.
+    /// The topics to leave out, even if they are named or match `pattern`.
     pub excluded: BTreeSet<String>,
-    /// So are the topics that match one of these.
+    /// Topics that match one of these patterns are also left out.
     pub excluded_patterns: Vec<Pattern>,
 }
 
@@ -124,7 +126,7 @@ impl Selection {
         self.matches(name) && !self.is_of_vendor(name) && !NEVER_COPIED.contains(&name)
     }
 
-    /// What the operator may not expect of this selection among these topics.
+    /// Reports the exclusions and patterns that match none of these topic names.
     pub(crate) fn findings<'a>(
         &self,
         names: impl Iterator<Item = &'a String> + Clone,
@@ -161,7 +163,7 @@ impl Selection {
         findings.into_iter().flatten().collect()
     }
 
-    /// The vendors' topics that would otherwise be selected.
+    /// Reports the topics that match the selection but are left out because they belong to a vendor's services.
     pub(crate) fn left_to_vendor(&self, topics: &BTreeMap<String, Topic>) -> Option<Finding> {
         let names = self
             .among_copies(topics)
@@ -179,20 +181,21 @@ impl Selection {
         (self.names.iter().flatten()).filter(|name| !self.is_excluded(name))
     }
 
-    /// The selected ones of the source's topics.
+    /// Returns the selected topics among the source's `topics`.
     pub(crate) fn among(&self, topics: &BTreeMap<String, Topic>) -> Vec<String> {
         let mut names = self.among_copies(topics);
         names.retain(|name| !self.is_of_vendor(name));
         names
     }
 
-    /// The selected ones of the target's topics. A vendor's topic is there only if somebody has copied it.
+    /// Returns the selected topics among the target's `topics`. Vendor topics are included, because they exist there
+    /// only if they were copied on purpose.
     pub(crate) fn among_copies(&self, topics: &BTreeMap<String, Topic>) -> Vec<String> {
         let is_selected = |name: &&String| self.matches(name) && !is_internal(name, topics);
         topics.keys().filter(is_selected).cloned().collect()
     }
 
-    /// As [`Self::among`] the source's topics, with named ones that it lacks. Fails if there is none.
+    /// Like [`Self::among`], but also returns named topics that the source lacks. Fails if no topic is selected.
     pub(crate) fn select(&self, originals: &BTreeMap<String, Topic>) -> Result<Vec<String>, Error> {
         let names: Vec<_> = match &self.names {
             Some(_) => self.named().cloned().collect(),

@@ -1,7 +1,7 @@
 //! Which of a source topic's settings its copy gets.
 //!
-//! The copy behaves as the original did: it gets the topic's own settings, and those of the source's
-//! brokers that differ from the target's defaults. Whatever is changed or left out is reported.
+//! The copy should behave like the original, so it gets the topic's own settings, plus the source's broker defaults
+//! that differ from the target's. Every setting that is changed or left out is reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +50,7 @@ pub(crate) const RETENTION: [&str; 4] = [
     "retention.ms",
 ];
 
-/// The setting by which the copy would delete records that the original keeps, if there is one.
+/// Describes the setting, if any, that would make the copy delete records that the original keeps.
 pub(crate) fn keeps_less(copy: &[ConfigEntry], original: &[ConfigEntry]) -> Option<String> {
     let has_policy = |entries, policy| {
         value_of(entries, RETENTION[0]).is_some_and(|value| list(value).any(|item| item == policy))
@@ -76,7 +76,8 @@ pub(crate) fn keeps_less(copy: &[ConfigEntry], original: &[ConfigEntry]) -> Opti
     ))
 }
 
-/// Settings that describe the source's brokers, its remote storage, its tables or its schema registry.
+/// Whether the setting is not copied, because it is specific to the source's brokers, remote storage, tables or schema
+/// registry.
 fn stays_behind(name: &str, can_tier: bool) -> bool {
     let is_of_tiering = name == tiering::ENABLED || name.starts_with("local.retention.");
     if is_of_tiering {
@@ -90,7 +91,7 @@ fn stays_behind(name: &str, can_tier: bool) -> bool {
         || schema_validation::NAMES.contains(&name)
 }
 
-/// The settings of a source topic that are not Kafka's defaults, as far as a copy can get them.
+/// The settings of a source topic that differ from Kafka's defaults and can be copied.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Overrides(BTreeMap<String, String>);
 
@@ -113,7 +114,7 @@ impl Overrides {
         self.0.get(name) != other.0.get(name)
     }
 
-    /// Whether this setting of a copy is its own, and not as it came from the source.
+    /// Whether the copy has its own value for this setting, instead of the value that was copied from the source.
     pub(crate) fn is_replaced_in(&self, copy: &[ConfigEntry], name: &str) -> bool {
         let own = copy
             .iter()
@@ -156,7 +157,8 @@ pub(crate) fn is_same(a: &str, b: &str) -> bool {
                 .is_ok_and(|a| b.trim().parse() == Ok(a)))
 }
 
-/// How a copy with `replicas` differs from its original, as sentences without the topic's name.
+/// Describes how the settings of a copy with this replication factor differ from the original's, as sentences without
+/// the topic's name.
 pub(crate) fn differences(
     copy: &[ConfigEntry],
     original: &[ConfigEntry],
@@ -170,7 +172,7 @@ pub(crate) fn differences(
     } = translate(original, &BTreeMap::new(), replicas, is_tiered);
     for (name, theirs) in &configs {
         let ours = copy.iter().find(|entry| entry.name == *name);
-        // The size of a volume caps the default.
+        // A default `segment.bytes` is not compared, because the target caps it by the size of the volume.
         let ours =
             ours.filter(|entry| name != SEGMENT_BYTES || entry.source != ConfigSource::Default);
         if let Some(ours) = ours
@@ -185,8 +187,8 @@ pub(crate) fn differences(
     remarks
 }
 
-/// `defaults` are the settings of a new topic at the target, and `replicas` its replication factor. A tiered
-/// topic stays so if the target `can_tier`.
+/// Translates a source topic's settings for its copy. `defaults` are the settings of a new topic at the target, and
+/// `replicas` is the copy's replication factor. A tiered topic stays tiered if `can_tier` is set.
 pub(crate) fn translate(
     entries: &[ConfigEntry],
     defaults: &BTreeMap<String, String>,
@@ -216,7 +218,7 @@ pub(crate) fn translate(
 }
 
 impl Translated {
-    /// Adds the settings of the topic's table after all.
+    /// Adds the topic's table settings, which `translate` leaves out.
     pub(crate) fn keep_table(&mut self, entries: &[ConfigEntry]) {
         for name in table::NAMES
             .into_iter()
@@ -230,7 +232,7 @@ impl Translated {
         }
     }
 
-    /// Adds the note of the topic's erased rows, in place of the one in its settings.
+    /// Sets the topic's list of erased rows to `erasures`, instead of the list in `entries`.
     pub(crate) fn keep_erasures(&mut self, entries: &[ConfigEntry], erasures: String) {
         if let Some(value) = value_of(entries, table::ERASURES) {
             self.remarks
@@ -249,7 +251,7 @@ impl Translated {
     ) {
         let number = value.parse::<i64>().ok();
         let fitted = match (name, number) {
-            // Kafka's default suits any replication factor. Here it would weaken the target's.
+            // Kafka's default of 1 suits any replication factor, and copying it would weaken the target's default.
             (MIN_ISR, Some(1)) if source != ConfigSource::Topic => return,
             (MIN_ISR, Some(count)) if count > i64::from(replicas) => replicas.to_string(),
             (SEGMENT_BYTES, Some(bytes)) if bytes < SEGMENT_BYTES_MIN => {

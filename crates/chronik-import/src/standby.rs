@@ -1,7 +1,7 @@
-//! What needs no source: the state of the copies, and a forced promotion.
+//! Operations that work without the source: the status of the copies, and a forced promotion.
 //!
-//! Absent: a promotion that is atomic across partitions. Each ends where its copy was, so a transaction may be
-//! committed in one partition and aborted in another.
+//! Absent: a promotion that is atomic across partitions. Each partition ends where its copy had got to, so a
+//! transaction may be committed in one partition and aborted in another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,18 +21,18 @@ use crate::route::{Bounds, Partition, Side};
 use crate::selection::Selection;
 use crate::topic_copy::TopicCopy;
 
-/// Where a topic is in its move.
+/// The migration state of a topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TopicState {
-    /// Only the source has it.
+    /// Only the source has the topic.
     NotCopied,
-    /// Its copy takes imports, whether or not a command is running.
+    /// The copy accepts imports, whether or not a command is running.
     Importing,
-    /// A partition of its copy cannot go on.
+    /// A partition of the copy cannot continue.
     Stopped,
-    /// Its copy takes writes.
+    /// The copy accepts writes.
     Promoted,
-    /// The source has deleted the topic that the importing copy is from.
+    /// The copy still accepts imports, but the source has deleted the original.
     SourceDeleted,
     /// The target's topic of this name is not a copy from the source.
     Conflict,
@@ -41,13 +41,13 @@ pub enum TopicState {
 /// One topic of a migration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicStatus {
-    /// Its name on both sides.
+    /// The topic's name, which is the same on both sides.
     pub name: String,
-    /// Where it is in its move.
+    /// The topic's migration state.
     pub state: TopicState,
-    /// At the source, if that is known.
+    /// The partition count, taken from the source if that is available.
     pub partitions: i32,
-    /// The offsets that only the source has; `None` if a leader did not say.
+    /// The number of offsets that only the source has. `None` if a leader did not report its offsets.
     pub lag: Option<u64>,
     /// The greatest timestamp at the target.
     pub newest: Option<Timestamp>,
@@ -58,62 +58,62 @@ pub struct TopicStatus {
 /// The selected topics, and how the clusters differ.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Status {
-    /// By name.
+    /// The topics, sorted by name.
     pub topics: Vec<TopicStatus>,
-    /// Blockers first.
+    /// The findings, with the blockers first.
     pub findings: Vec<Finding>,
 }
 
-/// Of a copy's partitions that have records, the one whose newest record is the oldest. It may have stopped then.
+/// The non-empty partition of a copy whose newest record is the oldest. Copying may have stopped at that record's time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stalest {
-    /// Its number.
+    /// The partition's index.
     pub partition: i32,
-    /// Its greatest timestamp.
+    /// The partition's greatest timestamp.
     pub newest: Timestamp,
 }
 
 /// A topic that a forced promotion would open for writes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForcedTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// The id of the cluster that it was copied from.
+    /// The id of the cluster that the topic was copied from.
     pub source: String,
-    /// The greatest timestamp.
+    /// The greatest timestamp in the topic.
     pub newest: Option<Timestamp>,
-    /// What the source took after its time may be lost.
+    /// The stalest partition. Records that the source accepted after its newest timestamp may be lost.
     pub stalest: Option<Stalest>,
     /// The partitions that have a transaction to abort.
     pub open_partitions: Vec<i32>,
 }
 
-/// What a forced promotion is about.
+/// The plan for a forced promotion.
 #[derive(Clone, Debug)]
 pub struct Forced {
-    /// The topics that still import.
+    /// The topics that are still importing.
     pub topics: Vec<ForcedTopic>,
     /// The topics that were promoted before.
     pub earlier: Vec<String>,
-    /// About the selection.
+    /// The findings about the selection.
     pub findings: Vec<Finding>,
     copies: Vec<Arc<TopicCopy>>,
 }
 
-/// A cluster with copies.
+/// A cluster that holds copies of another cluster's topics.
 #[derive(Debug)]
 pub struct Standby {
     target: Endpoint,
 }
 
 impl Standby {
-    /// Sends no request yet.
+    /// Creates the handle without sending any request.
     pub fn new(target: Client) -> Self {
         let target = Endpoint::new(target, Side::Target);
         Self { target }
     }
 
-    /// The selected copies from any cluster. Fails for a named topic that is none.
+    /// Returns the selected copies, regardless of their source cluster. Fails if a named topic is not a copy.
     async fn copies(&self, selection: &Selection) -> Result<Vec<Arc<TopicCopy>>, Error> {
         let topics = self.target.client.all_topics().await;
         let names = selection.among_copies(&topics.map_err(Error::Target)?);
@@ -159,7 +159,8 @@ impl Standby {
         newest
     }
 
-    /// The selected topics, by name. Without a source these are the copies alone, and have no lag.
+    /// Returns the status of the selected topics, sorted by name. Without a source, only the copies are listed, and
+    /// their lag is unknown.
     pub async fn status(
         &self,
         selection: &Selection,
@@ -225,7 +226,8 @@ impl Standby {
         Ok(status)
     }
 
-    /// An entry for each copy; one attempt, so that a broker that is down hides only its own topics.
+    /// Returns the lag of each copy. Requests are not retried, so that a broker that is down affects only its own
+    /// topics.
     async fn lags(
         &self,
         source: &Endpoint,
@@ -261,7 +263,7 @@ impl Standby {
         lags
     }
 
-    /// Changes nothing.
+    /// Plans a forced promotion. Changes nothing.
     pub async fn plan_force(&self, selection: &Selection) -> Result<Forced, Error> {
         let copies = self.copies(selection).await?;
         let findings = self.findings(selection);
@@ -297,7 +299,7 @@ impl Standby {
         })
     }
 
-    /// Before anything is promoted, because that cannot be undone.
+    /// Checks the user's permissions before anything is promoted, because a promotion cannot be undone.
     async fn check_rights(&self, topics: &[ForcedTopic]) -> Result<(), Error> {
         let client = &self.target.client;
         let refuse = |right: &str| {
@@ -357,10 +359,10 @@ impl Standby {
         Ok(())
     }
 
-    /// Promotes the topics as they are now, aborts the transactions that the copy has left open, and moves groups
-    /// back to the topics' ends.
+    /// Promotes the topics in their current state, aborts the transactions that the copy has left open, and rewinds
+    /// group offsets that lie beyond the log end offsets.
     pub async fn force(&self, forced: &Forced) -> Result<(), Error> {
-        // The confirmation may have taken long.
+        // The copies are read again, because the operator may have taken a long time to confirm.
         let names = forced.copies.iter().map(|copy| copy.name.clone());
         let copies = self.copies(&Selection::of(names)).await?;
         let mut pending = copies.clone();
@@ -387,8 +389,8 @@ impl Standby {
         })
     }
 
-    /// A group may have read records at the source that were not copied. It would skip the new ones that get
-    /// their offsets.
+    /// Rewinds group offsets to the log end offsets. A group may have consumed records at the source that were never
+    /// copied, and would otherwise skip the new records that reuse those offsets.
     async fn limit_offsets(
         &self,
         partitions: &[Partition],
@@ -404,7 +406,8 @@ impl Standby {
         groups::commit(client, groups.commits).await
     }
 
-    /// The idle groups that have offsets beyond these ends, with the ends in their place.
+    /// Returns the groups that have no members and have offsets beyond these log end offsets. Each such offset is
+    /// replaced with the log end offset.
     async fn beyond_ends(
         &self,
         partitions: &[Partition],

@@ -16,7 +16,8 @@ use crate::route::{Bounds, Fault, Partition, with_nothing};
 use crate::settings::Translated;
 use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
 
-/// A controller takes 10,000 records in a request: one for each topic, partition and setting.
+/// A controller accepts at most 10,000 metadata records per request, and each topic, partition and setting takes one
+/// record.
 const PARTITIONS_PER_REQUEST: i32 = 4_000;
 
 /// A topic to create for an import.
@@ -32,8 +33,8 @@ pub(crate) struct NewCopy {
 }
 
 impl Endpoint {
-    /// Returns how the copies differ from their originals, as sentences. A large topic gets its other partitions
-    /// from [`Self::add_partitions`].
+    /// Creates the copies, and returns sentences on how they differ from their originals. A large topic gets its
+    /// remaining partitions from [`Self::add_partitions`].
     pub(crate) async fn create(&self, copies: Vec<NewCopy>) -> Result<Vec<String>, Error> {
         let (topics, remarks) = new_topics(copies);
         for topics in in_requests(&topics) {
@@ -50,7 +51,8 @@ impl Endpoint {
             let count = step.min(copy.partitions);
             match (self.client.create_partitions(&copy.name, count)).await {
                 Ok(()) => {}
-                // The topic has that many: an earlier attempt or another command has added them.
+                // The topic already has that many partitions, because an earlier attempt or another command has added
+                // them.
                 Err(error) if error.code() == Some(ErrorCode::InvalidPartitions) => {}
                 Err(error) => return Err(Error::Target(error)),
             }
@@ -59,7 +61,7 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Replaces `chronik.import.source` by `chronik.import.promoted`, which is the promotion.
+    /// Promotes the topics by replacing `chronik.import.source` with `chronik.import.promoted`.
     pub(crate) async fn promote(
         &self,
         topics: &[Arc<TopicCopy>],
@@ -89,7 +91,7 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Returns once every leader refuses imports, and so takes writes.
+    /// Returns once every leader rejects imports, which means that it accepts writes.
     pub(crate) async fn await_promotion(&self, partitions: &[Partition]) -> Result<(), Error> {
         let mut partitions = partitions.to_vec();
         partitions.retain(|partition| partition.id.get() < partition.topic.target_partitions);
@@ -106,7 +108,7 @@ impl Endpoint {
         (self.until_all_succeed(&partitions, attempt).await).map(drop)
     }
 
-    /// Ends the imported transactions that have no marker, which no coordinator would do.
+    /// Aborts the imported transactions that have no marker, because no coordinator would ever end them.
     pub(crate) async fn abort_imported_transactions(
         &self,
         partitions: &[Partition],
@@ -146,7 +148,7 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Those of these topics that take imports.
+    /// Returns the topics among `names` that accept imports.
     pub(crate) async fn importing(&self, names: &[String]) -> Result<BTreeSet<String>, Error> {
         let mut importing = BTreeSet::new();
         for names in names.chunks(TOPICS_PER_REQUEST) {
@@ -164,7 +166,8 @@ impl Endpoint {
     }
 }
 
-/// What to request, and the topics by each way in which they differ from their originals.
+/// Returns the topics for CreateTopics, and a map from each difference from the originals to the names of the affected
+/// topics.
 pub(crate) fn new_topics(copies: Vec<NewCopy>) -> (Vec<NewTopic>, BTreeMap<String, Vec<String>>) {
     let mut topics = Vec::new();
     let mut remarks = BTreeMap::<String, Vec<String>>::new();

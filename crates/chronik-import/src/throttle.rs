@@ -1,12 +1,12 @@
-//! Limits the bytes that a copy or a check reads in a second. No I/O.
+//! Limits the bytes per second that a copy or a verification reads. No I/O.
 
 use std::time::Duration;
 
 use chronik_types::{ByteRate, Instant};
 
-/// Unused time counts for this long. It covers a round trip, and bounds the burst after a pause.
+/// The most idle time that is credited towards later reads. It covers a round trip, and bounds the burst after a pause.
 const CREDIT: Duration = Duration::from_millis(250);
-/// One response of each lane together has the bytes of this part of a second.
+/// Responses are sized so that all lanes together need this many rounds of responses per second to reach the rate.
 const ROUNDS_PER_SECOND: u64 = 4;
 const RESPONSE_BYTES_MIN: i32 = 16 << 10;
 
@@ -16,12 +16,12 @@ pub(crate) struct Throttle(ByteRate);
 impl Throttle {
     pub(crate) fn new(rate: u64, now: Instant) -> Self {
         let mut limit = ByteRate::new(Some(rate));
-        // The credit begins now.
+        // Credit accumulates only from now on.
         limit.spend(now, 0);
         Self(limit)
     }
 
-    /// No Fetch is sent before this.
+    /// The earliest time at which the next Fetch may be sent.
     pub(crate) const fn opens_at(&self) -> Instant {
         self.0.paid_at()
     }

@@ -1,4 +1,4 @@
-//! A topic of the target that is a copy, with what it records of its original.
+//! A topic at the target that is a copy, and the information that it records about its original.
 
 use chronik_client::{ConfigEntry, Topic};
 use chronik_controller::topic_import::{self, Promotion};
@@ -6,13 +6,13 @@ use chronik_types::{TopicId, Uuid};
 
 use crate::settings::{self, Overrides};
 
-/// Topics in one request for settings.
+/// The maximum number of topics in one request that reads or alters settings.
 pub(crate) const TOPICS_PER_REQUEST: usize = 100;
 
 /// A topic of the source and its copy.
 #[derive(Clone, Debug)]
 pub struct TopicCopy {
-    /// Its name on both sides.
+    /// The topic's name, which is the same on both sides.
     pub name: String,
     /// How many partitions the source has.
     pub partitions: i32,
@@ -27,9 +27,10 @@ pub struct TopicCopy {
     /// `delete.retention.ms`, if either side compacts the topic.
     pub(crate) tombstone_retention: Option<i64>,
     pub(crate) promotion: Option<Promotion>,
-    /// Those of [`settings::RETENTION`] at the target.
+    /// The target's values of the [`settings::RETENTION`] settings.
     pub(crate) retention: Vec<ConfigEntry>,
-    /// Set if the settings have come apart since the creation, so that the copy would lose records.
+    /// Describes the difference if the settings have diverged since the copy was created, such that the copy would lose
+    /// records.
     pub(crate) keeps_less: Option<String>,
     /// The source's settings when they were last copied, if the target has recorded them.
     pub(crate) followed: Option<Overrides>,
@@ -38,7 +39,7 @@ pub struct TopicCopy {
 }
 
 impl TopicCopy {
-    /// What the target alone says of a topic; `None` if it was not imported.
+    /// Builds the copy from the target's metadata alone. Returns `None` if the topic was not imported.
     pub(crate) fn of_target(name: &str, topic: &Topic, configs: &[ConfigEntry]) -> Option<Self> {
         let value = |name| {
             configs
@@ -68,7 +69,7 @@ impl TopicCopy {
         })
     }
 
-    /// A topic that has no copy, for requests to the source alone.
+    /// Describes a topic that has no copy, for use in requests to the source only.
     pub(crate) fn of_source(name: &str, topic: &Topic) -> Self {
         Self {
             name: name.to_owned(),
@@ -87,31 +88,31 @@ impl TopicCopy {
         }
     }
 
-    /// Whether the copy takes writes instead of imports.
+    /// Whether the copy accepts writes instead of imports.
     pub fn is_promoted(&self) -> bool {
         self.promotion.is_some()
     }
 
-    /// Where a partition ended at the promotion, if that was recorded.
+    /// The partition's log end offset at the time of the promotion, if it was recorded.
     pub(crate) fn promoted_end(&self, partition: i32) -> Option<i64> {
         let ends = self.promotion.as_ref()?.ends.as_ref()?;
         let end = usize::try_from(partition).ok().and_then(|at| ends.get(at));
         Some(end.copied().unwrap_or(0))
     }
 
-    /// The id of the cluster that it was copied from; `None` for a restored topic.
+    /// The id of the cluster that the topic was copied from. `None` for a restored topic.
     pub(crate) fn source_cluster(&self) -> Option<&str> {
         let (cluster, id) = self.identity.split_once('/')?;
         (!id.contains('/')).then_some(cluster)
     }
 
-    /// Whether the source's topic of this name is the one that was copied. A source that was upgraded meanwhile
-    /// may have given its topics ids.
+    /// Whether the source's topic of this name is the one that was copied. A copy without a source topic id always
+    /// matches, because the source may have assigned ids in a later upgrade.
     pub(crate) fn is_copy_of(&self, original: &Topic) -> bool {
         self.source_id.is_none() || original.id == self.source_id
     }
 
-    /// Adds what the source says, if the copy came from this cluster.
+    /// Adds the source's metadata of the original. Returns `None` if the copy did not come from this cluster.
     pub(crate) fn paired(mut self, cluster: &str, original: Option<&Topic>) -> Option<Self> {
         let id = self.identity.strip_prefix(cluster)?.strip_prefix('/')?;
         self.source_id = id.parse::<Uuid>().ok().map(TopicId::new);

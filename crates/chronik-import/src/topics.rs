@@ -22,43 +22,45 @@ use crate::settings::Overrides;
 use crate::target::NewCopy;
 use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy, count, identity};
 
-/// Kafka 1.0 added this version of Metadata, and has all other requests that a copy needs.
+/// The Metadata version that Kafka 1.0 added. That release also has all the other requests that a copy needs.
 const METADATA_MIN: i16 = 5;
-/// The first leader epoch of a copy lies this far above the source's, which may hold elections for months.
+/// The first leader epoch of a copy is this far above the source's, because the source may keep holding elections for
+/// months.
 const EPOCH_MARGIN: i32 = 1_000_000;
 const EPOCH_MAX: i32 = 2_000_000_000;
 
 /// What to do about a topic that has no copy yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum IfAbsent {
-    /// Fail.
+    /// Fail with an error.
     Refuse,
-    /// Create it with this many replicas. `None` is the target's default, or the source's if that is higher.
+    /// Create the copy with this replication factor. `None` means the target's default, or the source's factor if that
+    /// is higher.
     Create(Option<i16>),
 }
 
-/// The selected topics, by what the target has of them.
+/// The selected topics, grouped by their state at the target.
 #[derive(Default)]
 pub(crate) struct Survey {
     pub(crate) copies: Vec<TopicCopy>,
     pub(crate) absent: Vec<String>,
-    /// Those of the target that are not copies from this source.
+    /// The topics that exist at the target but are not copies from this source.
     pub(crate) foreign: Vec<String>,
 }
 
-/// What a new topic gets at the target.
+/// The defaults and capabilities that apply to a new topic at the target.
 pub(crate) struct Defaults {
     pub(crate) replicas: i16,
     pub(crate) brokers: i16,
     pub(crate) configs: BTreeMap<String, String>,
-    /// Whether it may have `remote.storage.enable=true`.
+    /// Whether a topic may have `remote.storage.enable=true`.
     pub(crate) can_tier: bool,
     /// See [`Endpoint::keeps_state`].
     pub(crate) keeps_state: bool,
 }
 
 impl Endpoint {
-    /// The id of a source. Fails for one that is too old.
+    /// Returns the source's cluster id. Fails if the source is older than Kafka 1.0.
     pub(crate) async fn source_id(&self) -> Result<String, Error> {
         let failed = |text: &str| Error::Failed(text.to_owned());
         let version = self.client.version_of(ApiKey::Metadata).await;
@@ -85,13 +87,14 @@ impl Endpoint {
         }
     }
 
-    /// Whether this target takes leader epochs, transactional ids, and a record of the source's settings.
+    /// Whether this target's feature level allows importing leader epochs and transactional ids, and recording the
+    /// source's settings.
     pub(crate) async fn keeps_state(&self) -> Result<bool, Error> {
         let level = self.client.feature_level(ChronikVersion::NAME).await;
         Ok(level.map_err(Error::Target)? >= ChronikVersion::CutOver as i16)
     }
 
-    /// As `Client::configs_of_topics`. A source that lacks the request has no settings.
+    /// Like `Client::configs_of_topics`, but returns empty settings if the cluster does not support the request.
     pub(crate) async fn settings_of(
         &self,
         topics: &[String],
@@ -103,7 +106,7 @@ impl Endpoint {
         }
     }
 
-    /// Those of these topics that the target has, each as a copy if it was imported.
+    /// Returns the named topics that exist at the target. The value is `None` for a topic that was not imported.
     pub(crate) async fn existing(
         &self,
         names: &[String],
@@ -123,7 +126,7 @@ impl Endpoint {
         Ok(found)
     }
 
-    /// What the target has of these topics of the source with the id `cluster`.
+    /// Groups these topics by their state at the target. `cluster` is the source's cluster id.
     pub(crate) async fn survey(
         &self,
         cluster: &str,
@@ -162,7 +165,7 @@ impl Endpoint {
         Ok(refusals.map_err(Error::Target)?.is_empty())
     }
 
-    /// `name` is a topic that the target lacks.
+    /// Reads the target's defaults for a new topic. `name` must be a topic that does not exist there.
     pub(crate) async fn defaults(&self, name: &str) -> Result<Defaults, Error> {
         let defaults = self.client.topic_defaults(name).await;
         let (replicas, configs) = defaults.map_err(Error::Target)?;
@@ -181,7 +184,7 @@ impl Endpoint {
         })
     }
 
-    /// The copies to create of these topics of the source.
+    /// Describes the copies to create for these topics of the source.
     pub(crate) async fn new_copies(
         &self,
         cluster: &str,
@@ -225,7 +228,7 @@ impl Endpoint {
 }
 
 impl Defaults {
-    /// The setting for a topic whose greatest leader epoch at the source is this one.
+    /// Returns the setting for a copy's first leader epoch, given the topic's greatest leader epoch at the source.
     pub(crate) fn first_epoch(&self, source: Option<LeaderEpoch>) -> Option<(String, String)> {
         let epoch = source
             .map_or(0, LeaderEpoch::get)
@@ -244,14 +247,14 @@ impl Defaults {
         }
     }
 
-    /// For a topic that had this many at the source.
+    /// The replication factor for the copy of a topic that has `had` replicas at the source.
     pub(crate) fn replicas_for(&self, had: i16) -> i16 {
         self.replicas.max(had.min(self.brokers))
     }
 }
 
 pub(crate) fn replication_factor(topic: &Topic) -> i16 {
-    // A partition that is being moved has more.
+    // The minimum is used, because a partition has extra replicas during a reassignment.
     let least = topic
         .partitions
         .values()
@@ -261,8 +264,8 @@ pub(crate) fn replication_factor(topic: &Topic) -> i16 {
 }
 
 impl Migration<'_> {
-    /// The copies of the selected topics, by name. Those that import get the partitions that they lack,
-    /// unless `if_absent` refuses.
+    /// Returns the copies of the selected topics, sorted by name. With `IfAbsent::Create`, also creates missing copies
+    /// and adds missing partitions to the importing ones.
     pub async fn open(
         &self,
         selection: &Selection,
@@ -296,7 +299,7 @@ impl Migration<'_> {
         Ok(survey.copies.into_iter().map(Arc::new).collect())
     }
 
-    /// What the target has of the selected topics, and all topics of the source. Changes nothing.
+    /// Returns the state of the selected topics at the target, and all topics of the source. Changes nothing.
     pub(crate) async fn survey(
         &self,
         selection: &Selection,
@@ -318,7 +321,8 @@ impl Migration<'_> {
         Ok(id)
     }
 
-    /// Another command may have created the same names, and a node may not know the new topics yet.
+    /// Waits until the target's metadata has the new topics. Checks them again, because another command may have
+    /// created the same names.
     async fn await_creation(
         &self,
         cluster: &str,
@@ -356,7 +360,8 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Either side's settings may have changed since the creation.
+    /// Warns if a copy would delete records that its original keeps. Either side's settings may have changed since the
+    /// copy was created.
     async fn compare_retention(&self, copies: &mut [TopicCopy]) -> Result<(), Error> {
         let keys = settings::RETENTION;
         let mut copies: Vec<_> = copies.iter_mut().filter(|copy| copy.is_at_source).collect();

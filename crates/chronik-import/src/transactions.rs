@@ -1,6 +1,7 @@
-//! Gives the target the source's transactional ids, so that a producer can repeat its last commit there.
+//! Copies the source's transactional ids to the target, so that a producer can repeat its last commit there.
 //!
-//! Absent: which topics a transaction had, which the source does not say once it has ended. So all ids are copied.
+//! Absent: selecting ids by topic. The source does not report a transaction's topics once it has ended, so all ids are
+//! copied.
 
 use chronik_client::{ClientError, EndedTransaction, TransactionFilter};
 use chronik_controller::acl::ResourceType;
@@ -12,12 +13,14 @@ use crate::error::Error;
 use crate::finding::Finding;
 use crate::migration::Migration;
 
-/// Flink leaves an id for each checkpoint and task, and needs only the last ones.
+/// The maximum number of ids to copy. Flink leaves an id behind for each checkpoint and task, and needs only the latest
+/// ones.
 const IDS_MAX: usize = 100_000;
 const CONSEQUENCE: &str = "so a job that repeats its last commit, as Flink does, cannot resume";
 
 impl Endpoint {
-    /// Tries each name and prefix that an ACL of this source has, and one that none has.
+    /// Reports the transactional ids that the source hides from its user. Probes each name and prefix in the source's
+    /// ACLs, plus one name that is in no ACL.
     pub(crate) async fn hidden_transactions(&self) -> Result<Option<Finding>, Error> {
         const ANY: &str = "any other";
         let acls = self.client.acls().await.unwrap_or_default().into_iter();
@@ -38,8 +41,8 @@ impl Endpoint {
         Ok(Finding::note("rights", text, hidden))
     }
 
-    /// For producers whose last transaction this target is about to abort. An earlier promotion may have brought
-    /// their ids with the outcome of an earlier one.
+    /// Clears the stored outcomes of producers whose last transaction this target is about to abort. An earlier
+    /// promotion may have imported their ids with the outcome of a previous transaction.
     pub(crate) async fn forget_outcomes(&self, producer_ids: Vec<ProducerId>) -> Result<(), Error> {
         if producer_ids.is_empty() || !self.keeps_state().await? {
             return Ok(());
@@ -59,7 +62,7 @@ impl Endpoint {
 }
 
 impl Migration<'_> {
-    /// Returns how many were copied.
+    /// Copies the transactional ids, and returns how many were copied.
     pub(crate) async fn copy_transactions(&self) -> Result<usize, Error> {
         let source = &self.source.client;
         let filter = TransactionFilter::default();
@@ -74,7 +77,7 @@ impl Migration<'_> {
                 }
                 listed => listed.map_err(Error::Source)?,
             };
-            // Producer ids grow with time.
+            // Producer ids grow with time, so this sorts the newest first.
             listed.sort_by_key(|transaction| std::cmp::Reverse(transaction.producer_id));
             let (newest, rest) = listed.split_at(listed.len().min(IDS_MAX));
             match source.ended_transactions(newest).await {

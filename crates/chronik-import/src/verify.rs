@@ -1,7 +1,7 @@
-//! Compares what both sides hold of the copied topics.
+//! Compares the records of the copied topics at the source and the target.
 //!
-//! Offsets that are not copied yet are counted, and those that retention has deleted on one side are left
-//! out. After a promotion the target's new records are left out too, but the source's are a difference.
+//! Offsets that are not copied yet count as lag, and offsets that retention has deleted on one side are ignored. After
+//! a promotion, new records at the target are ignored too, but new records at the source count as a difference.
 
 mod compare;
 
@@ -20,7 +20,7 @@ use crate::topic_copy::TopicCopy;
 use compare::{Comparison, Found, Log};
 
 const PARTITIONS_AT_ONCE: usize = 8;
-/// How often a comparison starts again because retention has overtaken it.
+/// How often a comparison may restart because retention has deleted the records that it was reading.
 const RESTARTS_MAX: usize = 20;
 
 /// The first position at which a topic and its copy differ.
@@ -49,9 +49,9 @@ impl fmt::Display for Difference {
 /// The result for one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicVerdict {
-    /// The records that were found equal.
+    /// The number of records that were found equal.
     pub records: u64,
-    /// The offsets that are not copied yet.
+    /// The number of offsets that are not copied yet.
     pub lag: u64,
     /// The first difference of the first partition that has one.
     pub difference: Option<Difference>,
@@ -71,7 +71,7 @@ impl TopicVerdict {
 }
 
 impl Migration<'_> {
-    /// The result for each topic, by name. Fails if a partition cannot be read.
+    /// Compares the topics, and returns the result for each by name. Fails if a partition cannot be read.
     pub async fn verify(
         &self,
         topics: &[Arc<TopicCopy>],
@@ -113,7 +113,8 @@ impl Migration<'_> {
     }
 }
 
-/// The source's and the target's offsets. The target is read first, so that a running copy is never ahead.
+/// Returns the source's and the target's offsets. The target is read first, so that a running copy never appears to be
+/// ahead of the source.
 async fn both_bounds(
     source: &Endpoint,
     target: &Endpoint,
@@ -195,7 +196,7 @@ async fn verify_partition(
     )))
 }
 
-/// A difference that the offsets alone show.
+/// Returns a difference that is evident from the start and end offsets alone.
 fn other_bounds(is_promoted: bool, original: Bounds, copy: Bounds, copied_end: i64) -> Found {
     let (offset, what) = if copied_end > original.end {
         (original.end, "the source was truncated here")

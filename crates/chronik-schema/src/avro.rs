@@ -1,6 +1,6 @@
-//! Avro schemas, with the verdicts and the text of Avro's Java library 1.12.
+//! Avro schemas. Validity, compatibility and the printed text match Avro's Java library 1.12.
 //!
-//! Absent: reading a payload with another schema than its writer's, and container files.
+//! Absent: reading a payload with a schema other than its writer's, and container files.
 
 mod binary;
 mod columns;
@@ -32,7 +32,8 @@ pub(crate) struct Parsed {
     /// The top-level types of the references, which the text names without defining them.
     imported: Vec<Id>,
     canonical: String,
-    /// The first bad name or default. Registries hold such schemas from before they checked them.
+    /// The first invalid name or default. It does not fail parsing, because registries still hold such schemas from
+    /// before they checked for this.
     flaw: Option<Invalid>,
 }
 
@@ -66,7 +67,7 @@ impl Parsed {
     }
 
     pub(crate) fn normalized(&self) -> String {
-        // Printing fails only on depth, which the canonical text has passed.
+        // Printing can fail only on the depth limit, and the canonical text has already passed that check.
         print::print(&self.types, self.root, &self.imported, Style::Normalized)
             .unwrap_or_else(|_| self.canonical.clone())
     }
@@ -79,7 +80,8 @@ impl Parsed {
         decode::decode(&self.types, self.root, payload)
     }
 
-    /// The branches of a union of records, which is how a topic has several event types.
+    /// The branches of a top-level union of records, which lets a topic carry several event types. Empty for any other
+    /// schema.
     fn event_types(&self) -> &[Id] {
         let is_record = |id: &Id| matches!(self.types[*id].kind, Kind::Record(_));
         match &self.types[self.root].kind {
@@ -88,7 +90,7 @@ impl Parsed {
         }
     }
 
-    /// One more than the payload's event type; 0 stands for the whole schema.
+    /// Returns the index of the payload's event type plus one, or 0 if the schema has no event types.
     pub(crate) fn message_of(&self, payload: &[u8]) -> Result<usize, Invalid> {
         match self.event_types().len() {
             0 => Ok(0),
@@ -120,7 +122,7 @@ impl Parsed {
 
     pub(crate) fn encode(&self, json: &Json) -> Result<Vec<u8>, Invalid> {
         let payload = encode::encode(&self.types, self.root, json)?;
-        // A payload beyond the limits of reading would be refused by the broker.
+        // The payload is validated, because the broker would reject one that exceeds the limits for reading.
         self.validate(&payload).map(|()| payload)
     }
 

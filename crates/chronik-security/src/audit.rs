@@ -1,9 +1,8 @@
 //! The audit log: logins, denials and administrative changes, under the logger `chronik::audit`.
 //!
-//! Text from clients is cut to a limit and passed as string fields, which both log formats escape.
-//! Each kind of event has its own rate limit, so a flood of one kind hides no other, and one client
-//! cannot use up a limit alone. Dropped events are counted, and the count is logged.
-//! Absent: secrets and configuration values. Callers pass names only.
+//! Text from clients is truncated and passed as string fields, which both log formats escape. Each kind of event has
+//! its own rate limit, so a flood of one kind does not hide another, and a single client cannot use up a limit. Dropped
+//! events are counted, and the count is logged. Absent: secrets and configuration values. Callers pass names only.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,7 +21,7 @@ use super::denials::{Denial, Denials};
 pub const AUDIT_LOGGER: &str = "chronik::audit";
 /// The period of the rate limits.
 const WINDOW: Duration = Duration::from_secs(10);
-/// A longer field is cut.
+/// A longer field is truncated.
 const FIELD_BYTES_MAX: usize = 1024;
 
 /// The client behind a request.
@@ -30,14 +29,14 @@ const FIELD_BYTES_MAX: usize = 1024;
 pub struct Caller<'a> {
     pub principal: &'a Principal,
     pub peer: SocketAddr,
-    /// The name of the listener that it is connected to.
+    /// The name of the listener that the client is connected to.
     pub listener: &'a str,
 }
 
 /// A node's audit log.
 pub struct Audit {
     clock: Clock,
-    /// By [`Kind`].
+    /// One limiter per [`Kind`].
     limiters: [Mutex<Limiter>; Kind::ALL.len()],
     has_dropped: Notify,
     denials: Mutex<Denials>,
@@ -83,7 +82,7 @@ impl Audit {
         }
     }
 
-    /// A client has authenticated as `caller.principal`.
+    /// Logs that a client has authenticated as `caller.principal`.
     pub fn login(&self, caller: Caller<'_>, mechanism: &str) {
         if self.admits(Kind::Login, caller) {
             let groups = caller.principal.groups();
@@ -94,8 +93,8 @@ impl Audit {
         }
     }
 
-    /// A client has failed to authenticate. `user` is the name that it claimed, if any; `reason` must
-    /// not quote a password or a token.
+    /// Logs that a client has failed to authenticate. `user` is the name that it claimed, if any. `reason` must not
+    /// quote a password or a token.
     pub fn login_failed(
         &self,
         caller: Caller<'_>,
@@ -109,7 +108,7 @@ impl Audit {
         }
     }
 
-    /// The authorizer has denied an operation that `request`, an API or an HTTP route, needs.
+    /// Logs that the authorizer has denied an operation. `request` is the API or HTTP route that needed the operation.
     pub fn denied(
         &self,
         caller: Caller<'_>,
@@ -133,12 +132,12 @@ impl Audit {
         }
     }
 
-    /// The latest logged denials: all, or those of one principal.
+    /// Returns the latest logged denials, limited to one principal if `only` is set.
     pub fn denials(&self, only: Option<&Principal>) -> serde_json::Value {
         self.denials.lock().report(only)
     }
 
-    /// A client has requested an administrative change. `outcome` is `ok` or an error code's name.
+    /// Logs that a client has requested an administrative change. `outcome` is `ok` or an error code's name.
     pub fn change(
         &self,
         caller: Caller<'_>,
@@ -191,7 +190,7 @@ struct Limiter {
     lines: u32,
     /// Lines in this window. Only a line that is written adds an entry.
     by_client: BTreeMap<(IpAddr, Principal), u32>,
-    /// Since the last report.
+    /// The number of events dropped since the last report.
     dropped: u64,
 }
 

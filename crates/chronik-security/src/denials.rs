@@ -1,6 +1,6 @@
 //! The latest denials of the authorizer, for the console.
 //!
-//! Keeps I14: the list is bounded, and the audit log cuts its texts and limits its rate.
+//! Keeps I14: the list is bounded, and the audit log truncates the texts and limits the rate of new entries.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -23,7 +23,7 @@ pub(super) struct Denial {
     pub(super) rule: String,
 }
 
-/// Different denials, the latest first, each with its latest time and its count.
+/// The distinct denials, latest first, each with its latest time and its count.
 #[derive(Debug, Default)]
 pub(super) struct Denials(VecDeque<(Denial, Timestamp, u64)>);
 
@@ -36,7 +36,7 @@ impl Denials {
         self.0.push_front((denial, now, count));
     }
 
-    /// All denials, or those of one principal.
+    /// Returns the denials as JSON, limited to one principal if `only` is set.
     pub(super) fn report(&self, only: Option<&Principal>) -> Value {
         let denials = self.0.iter();
         let denials = denials.filter(|(denial, ..)| only.is_none_or(|p| *p == denial.principal));
@@ -50,7 +50,7 @@ impl Denials {
                 "operation": denial.operation,
                 "resource_type": denial.resource_type,
                 "resource": denial.resource,
-                // A rule shows an ACL, which a restricted client may not read.
+                // The rule is omitted for a restricted client, because it reveals an ACL that the client may not read.
                 "rule": only.is_none().then_some(&denial.rule),
             })
         });

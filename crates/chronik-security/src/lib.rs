@@ -1,6 +1,7 @@
 //! Client authentication (TLS, SASL and single sign-on), console sessions, quotas and the audit log.
 //!
-//! Every log line names its logger, because operators know them as `chronik_server::security::*`.
+//! Every log line sets its logger name explicitly, because operators know these loggers as
+//! `chronik_server::security::*`.
 
 pub mod audit;
 mod denials;

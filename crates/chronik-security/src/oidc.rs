@@ -1,7 +1,7 @@
 //! The console's client of an OpenID Connect provider: logins, and the refreshes that confirm a session.
 //!
-//! No other login waits for the provider. Keeps I14: the number and the time of requests are limited.
-//! Absent: a list of redeemed codes, because the provider must refuse the second use of one.
+//! Other kinds of login never wait for the provider. Keeps I14: the number and duration of requests are limited.
+//! Absent: a list of redeemed codes, because the provider must reject a code's second use.
 
 pub mod account;
 mod attempt;
@@ -29,10 +29,10 @@ use super::sasl::jwt::{KeySet, TokenError};
 use super::sessions::{Account, Origin, UserInfoParts, random_secret};
 
 const REQUEST_MAX: Duration = Duration::from_secs(5);
-/// How long the discovery document and the keys are used, and how long a failure to fetch them stands.
+/// How long the discovery document and the keys are cached, and how long a failure to fetch them is cached.
 const DISCOVERY_AGE_MAX: Duration = Duration::from_secs(60);
 const DISCOVERY_BACKOFF: Duration = Duration::from_secs(1);
-/// A session's holders keep its subject and its refresh token in memory.
+/// The size limit of a subject or a refresh token, because the nodes that hold a session keep both in memory.
 const KEPT_KIB_MAX: usize = 16;
 
 pub struct Oidc {
@@ -45,12 +45,12 @@ pub struct Oidc {
     logins: sync::Mutex<Logins>,
 }
 
-/// What the logins since the node's start have shown of the provider's claims.
+/// What this node has observed about the provider's claims in the logins since it started.
 #[derive(Clone, Copy, Default)]
 struct Logins {
     any_succeeded: bool,
     any_had_groups: bool,
-    /// Okta may cut the claim there.
+    /// Whether a login had exactly 100 groups, which is where Okta may truncate the claim.
     any_had_100_groups: bool,
     was_unrenewable: bool,
     refusal: Option<TokenError>,
@@ -70,7 +70,7 @@ struct Discovery {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum OidcError {
     Refused(String),
-    /// Another try may succeed.
+    /// A retry may succeed.
     Unavailable(String),
 }
 
@@ -129,8 +129,8 @@ impl Oidc {
         }
     }
 
-    /// The provider's login page, and the secret that finishes the login. With `prompts`, the provider asks for
-    /// credentials even if it knows the browser.
+    /// Starts a login. Returns the URL of the provider's login page, and the secret that finishes the login. With
+    /// `prompts`, the provider prompts for credentials even if the browser already has a session there.
     pub async fn begin(
         &self,
         client: &Origin,
@@ -258,7 +258,7 @@ impl Oidc {
         }
     }
 
-    /// Has the provider confirm an account, and returns its current principal. A rotated `refresh_token` is replaced
+    /// Confirms an account with the provider, and returns its current principal. A rotated `refresh_token` is replaced
     /// even if a later step fails.
     pub async fn refresh(
         &self,
@@ -290,7 +290,8 @@ impl Oidc {
         Ok(current)
     }
 
-    /// A refreshed ID token may only repeat the claims of the login, so UserInfo decides whether a group was taken away.
+    /// Returns the account's current claims. A refreshed ID token may just repeat the claims of the login, so UserInfo
+    /// decides whether a group was removed.
     async fn current_claims(
         &self,
         discovery: &Discovery,
@@ -303,7 +304,8 @@ impl Oidc {
             Some(id_token) => Some(self.verify(discovery, id_token).await?),
             None => None,
         };
-        // Without a record of the login, the standard says that UserInfo has the claims of a scope.
+        // If the login did not record what UserInfo returned, rely on the standard, which says that UserInfo has the
+        // claims of each requested scope.
         let has_scope = self.uses_user_info(provider)
             && self
                 .scope(provider)
@@ -347,7 +349,8 @@ impl Oidc {
         Ok(merged)
     }
 
-    /// Entra ID issues current ID tokens, and its UserInfo has no groups.
+    /// Whether to query UserInfo. Entra ID is excluded, because its ID tokens are up to date and its UserInfo has no
+    /// groups.
     fn uses_user_info(&self, provider: &Provider) -> bool {
         provider.has("userinfo_endpoint") && !provider.is_entra(&self.scope(provider))
     }
@@ -370,7 +373,7 @@ impl Oidc {
             .await?)
     }
 
-    /// The claims of a valid ID token.
+    /// Verifies an ID token, and returns its claims.
     async fn verify(&self, discovery: &Discovery, id_token: &str) -> Result<Value, OidcError> {
         let expected = OAuthConfig {
             issuer: discovery.provider.issuer().to_owned(),
@@ -392,7 +395,8 @@ impl Oidc {
         }
     }
 
-    /// Some providers tell the name or the groups only through UserInfo. If that fails, a DENY could be missed.
+    /// Merges UserInfo into the claims, because some providers send the name or the groups only there. If the claims
+    /// are incomplete and that request fails, the login fails, because a DENY could be missed.
     async fn with_user_info(
         &self,
         provider: &Provider,
@@ -415,12 +419,14 @@ impl Oidc {
                 Ok((merged, Some(parts)))
             }
             Err(error) if is_incomplete => Err(error.into()),
-            // AD FS refuses its own access tokens there.
+            // The ID token has all the needed claims, so a failure is ignored. AD FS rejects its own access tokens at
+            // the UserInfo endpoint.
             Ok(_) | Err(_) => Ok((claims, None)),
         }
     }
 
-    /// A recent discovery, which has also ended after `newer_than`.
+    /// Returns the cached discovery result if it is recent and was fetched after `newer_than`. Otherwise fetches it
+    /// again.
     async fn discovery(
         &self,
         newer_than: Option<Instant>,
@@ -532,7 +538,7 @@ fn access_token(tokens: &Value) -> Result<&str, OidcError> {
         .ok_or_else(|| OidcError::Unavailable("the provider sent no access token".to_owned()))
 }
 
-/// A field that the session will hold.
+/// Reads a field that the session will store, and fails if it is too long.
 fn kept<'a>(object: &'a Value, name: &str) -> Result<Option<&'a str>, OidcError> {
     match object[name].as_str() {
         Some(text) if text.len() > KEPT_KIB_MAX << 10 => Err(refused(&format!(

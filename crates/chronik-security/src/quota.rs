@@ -29,7 +29,7 @@ use self::rate::SampledRate;
 pub use self::request::{Mute, RequestQuota};
 use self::token_bucket::TokenBucket;
 
-/// How many buckets of each quota have a series in the metrics: the fullest ones.
+/// The number of buckets per quota that get a series in the metrics. The fullest buckets are chosen.
 const REPORTED_BUCKETS_MAX: usize = 20;
 
 /// A node's usage of all quotas.
@@ -44,13 +44,13 @@ pub struct Quotas {
     mutations: Table<ClientKey, TokenBucket>,
     addresses: Table<IpAddr, SampledRate>,
     connections: Connections,
-    /// By [`QuotaKey`].
+    /// The throttling counters, indexed by [`QuotaKey`].
     throttled: [Throttled; QuotaKey::ALL.len()],
 }
 
 type Table<K, V> = Mutex<Buckets<K, V>>;
 
-/// The names that share a bucket.
+/// The user and client id that identify a bucket.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct ClientKey {
     user: Option<Arc<str>>,
@@ -153,7 +153,8 @@ impl Quotas {
         let family = scrape.family(MetricType::Gauge, "quota_usage_ratio", help);
         for (key, buckets) in fullest {
             for (ClientKey { user, client_id }, usage) in buckets {
-                // An absent label is a bucket for all names; Prometheus reads an empty one as absent.
+                // An absent label means that all names share the bucket. Prometheus treats an empty label as absent, so
+                // an empty client id gets a placeholder.
                 let mut labels = vec![("quota", key.name())];
                 labels.extend(user.as_deref().map(|user| ("user", user)));
                 labels.extend(client_id.as_deref().map(|id| match id {

@@ -33,7 +33,7 @@ use self::metrics::LoginMetrics;
 use self::passwords::PasswordChecker;
 use self::sessions::Sessions;
 
-/// Logins share one read barrier in this time, so that a flood does not load the controller.
+/// All logins within this interval share one read barrier, so that a flood of logins does not overload the controller.
 const BARRIER_SPACING: Duration = Duration::from_millis(10);
 
 /// What the logins of a node share.
@@ -133,18 +133,18 @@ pub struct Identity {
 /// Where the credential of a login is kept.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CredentialSource {
-    /// The metadata log has it for this user. With its stored key, if the login was over HTTP or the
-    /// metadata may have been outdated.
+    /// This user's SCRAM credential in the metadata log. The stored key is included if the login was over HTTP or may
+    /// have used outdated metadata.
     Scram(String, ScramMechanism, Option<SecretBytes>),
     /// The metadata log has the delegation token with this id.
     DelegationToken(String),
-    /// In `sasl.jaas.config`, or with an identity provider.
+    /// The credential is in `sasl.jaas.config`, or at an identity provider.
     External,
 }
 
 impl CredentialSource {
-    /// Whether the credential was deleted or has expired. A changed password counts only if the login
-    /// was over HTTP or may have come after the change.
+    /// Whether the credential was deleted or has expired. A password change revokes it only if the login was over HTTP,
+    /// or may have happened after the change.
     pub fn is_revoked(&self, stored: &Credentials, now: Timestamp) -> bool {
         match self {
             Self::Scram(user, mechanism, unconfirmed) => {

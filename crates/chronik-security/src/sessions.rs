@@ -1,4 +1,5 @@
-//! The console sessions that this node holds: those of its own logins, and those of two other nodes.
+//! The console sessions that this node holds: those created by its own logins, and replicas from two other nodes. A
+//! node that stores a session is called a holder.
 //!
 //! Keeps I14: the table is bounded. Absent: the messages between nodes (`listener/sessions.rs`).
 
@@ -25,11 +26,12 @@ use super::tls::NodeTls;
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// A node usually holds the sessions of three nodes.
 const SESSIONS_MAX: usize = 3 * 1024;
-/// One user's logins on a node displace its own sessions before those of others.
+/// The limit per user and login node. Beyond it, a login evicts the same user's oldest session instead of another
+/// user's.
 const SESSIONS_PER_USER_MAX: usize = 32;
 
-/// A SHA-256 digest. Sessions are stored under that of their token, so that the time of a lookup reveals
-/// nothing of it.
+/// A SHA-256 digest. Sessions are keyed by the digest of their token, so that the timing of a lookup reveals nothing
+/// about the token.
 pub type Digest = [u8; 32];
 
 pub fn digest(bytes: &[u8]) -> Digest {
@@ -42,19 +44,19 @@ pub fn random_secret() -> String {
     URL_SAFE_NO_PAD.encode(random.expect("the system has entropy").expose())
 }
 
-/// What a holder needs to check a session.
+/// The data that a node needs to check a session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Session {
-    /// The node of the login.
+    /// The node that handled the login.
     pub node: NodeId,
     pub grant: Grant,
     pub source: CredentialSource,
     /// When the token or the certificate that the user logged in with expires.
     pub expiry: Option<Timestamp>,
     pub origin: Origin,
-    /// The metadata that the node of the login had applied.
+    /// The last metadata log index that the login node had applied.
     pub applied: Option<LogIndex>,
-    /// Present exactly if the grant has an account.
+    /// Present if and only if the grant has an account.
     pub renewal: Option<Renewal>,
 }
 
@@ -66,7 +68,7 @@ pub struct Refreshed {
     pub confirmed: Option<Principal>,
 }
 
-/// What the console shows of a single sign-on.
+/// The details of a single sign-on that the console shows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Account {
     pub display_name: String,
@@ -80,15 +82,15 @@ pub struct Grant {
     pub principal: Principal,
     /// Whether the user gave a password or a token.
     pub has_secret: bool,
-    /// After a login with a client certificate: the entries of the trust store that verified it.
+    /// For a login with a client certificate, the entries of the trust store that verified the certificate.
     pub trusted: Option<Vec<Digest>>,
-    /// After a login through the provider's page.
+    /// Set for a login through the identity provider's page.
     pub account: Option<Account>,
 }
 
 impl Grant {
-    /// Whether this node's HTTP listener trusts all that the login's listener did. A missing entry may be
-    /// the one that verified the certificate.
+    /// Whether this node's HTTP listener trusts every entry that the login's listener trusted. All are required,
+    /// because any missing entry may be the one that verified the certificate.
     pub fn is_trusted(&self, tls: &NodeTls) -> bool {
         self.trusted.as_ref().is_none_or(|then| {
             trusted_for_http(tls).is_some_and(|now| then.iter().all(|entry| now.contains(entry)))
@@ -111,8 +113,9 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Whether a request may use a session that began here. A load balancer may have several addresses,
-    /// but loopback may allow weaker logins than other addresses do.
+    /// Whether a request may use a session that was created from this origin. The address may differ for the same
+    /// forwarded client, because a load balancer may have several addresses. A loopback address never matches a
+    /// non-loopback one, because loopback may allow weaker logins.
     pub fn admits(&self, request: &Self) -> bool {
         self.address == request.address
             || (self.forwarded_for.is_some()
@@ -121,7 +124,7 @@ impl Origin {
     }
 }
 
-/// Sessions by the digest of their token. A restart forgets them, which can only end sessions.
+/// Sessions by the digest of their token. They are lost on a restart, which is safe because it can only end sessions.
 #[derive(Default)]
 pub struct Sessions {
     entries: Mutex<BTreeMap<Digest, Entry>>,
@@ -132,7 +135,7 @@ pub struct Sessions {
 struct Entry {
     expiry: Instant,
     session: Session,
-    /// Used only with a renewal.
+    /// Used only if the session has a renewal.
     confirmation: Confirmation,
 }
 
@@ -171,7 +174,8 @@ impl Sessions {
         Some(entry.session.clone())
     }
 
-    /// The grant for a request, which may schedule a refresh on this holder, `own`.
+    /// Returns the grant for a request, and whether it may be served. May schedule a refresh on this node, whose id is
+    /// `own`.
     pub fn on_request(&self, key: &Digest, own: NodeId, now: Instant) -> Option<(Grant, Standing)> {
         let mut entries = self.entries.lock();
         let Entry {
@@ -189,7 +193,7 @@ impl Sessions {
         Some((session.grant.clone(), standing))
     }
 
-    /// When this holder must begin its next refresh.
+    /// When this node must begin its next refresh.
     pub fn next_turn(&self) -> Option<Instant> {
         let entries = self.entries.lock();
         entries
@@ -198,7 +202,7 @@ impl Sessions {
             .min()
     }
 
-    /// Claims the refresh of the session that has waited longest for this holder, `own`.
+    /// Claims the refresh of the session whose turn has been due longest on this node, whose id is `own`.
     pub fn begin_refresh(&self, own: NodeId, now: Instant) -> Option<(Digest, Session, Claim)> {
         let mut entries = self.entries.lock();
         let due = entries
@@ -221,7 +225,7 @@ impl Sessions {
         Some((*key, entry.session.clone(), claim))
     }
 
-    /// Returns whether this holder agrees.
+    /// Handles a claim to refresh a session, and returns whether this node grants it.
     pub fn on_claim(&self, key: &Digest, claim: Claim, now: Instant) -> bool {
         self.with_sign_on(key, |state, renewal, _| state.on_claim(renewal, claim, now))
     }
@@ -230,7 +234,7 @@ impl Sessions {
         self.with_sign_on(key, |state, _, _| state.on_claim_lost(claim, now));
     }
 
-    /// Never adds a session, so it cannot undo a logout.
+    /// Applies the result of a refresh. Never adds a session, so it cannot undo a logout.
     pub fn on_refreshed(&self, key: &Digest, result: Refreshed, now: Instant) {
         self.with_sign_on(key, |state, renewal, grant| {
             if state.on_refreshed(renewal, result.renewal, result.confirmed.is_some(), now)
@@ -246,7 +250,7 @@ impl Sessions {
         self.with_sign_on(key, |state, renewal, _| state.is_last_try(renewal, now))
     }
 
-    /// The default if this node holds no such single sign-on.
+    /// Applies a function to a single sign-on session. Returns the default value if this node holds no such session.
     fn with_sign_on<T: Default>(
         &self,
         key: &Digest,

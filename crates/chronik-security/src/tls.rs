@@ -20,24 +20,25 @@ use tokio::sync::{Notify, watch};
 use self::principal_mapping::PrincipalMapping;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a report waits for the check of files that have just changed.
+/// How long a status request waits for files that have just changed to be checked.
 const CHECK_MAX: Duration = Duration::from_millis(700);
 const DAY_SECONDS: u64 = 86_400;
-/// The expiry warning begins this long before, or in the last fifth of a shorter validity.
+/// Expiry warnings begin this long before a certificate expires, or in the last fifth of its validity if that is
+/// shorter.
 const WARNING_SECONDS: u64 = 30 * DAY_SECONDS;
 
 /// The listeners that have TLS.
 pub struct NodeTls {
     /// The internal listener comes first.
     listeners: Vec<Arc<TlsListener>>,
-    /// The digests of all files when their latest complete check began.
+    /// The digests that all files had when the latest completed check began.
     checked: watch::Sender<Vec<u8>>,
     is_check_wanted: Notify,
     /// Whether `chronik.internal.tls` is `connect` or `require`.
     pub connects_with_tls: bool,
 }
 
-/// One of them.
+/// A listener that has TLS.
 pub struct TlsListener {
     pub name: String,
     pub context: Arc<TlsContext>,
@@ -45,25 +46,26 @@ pub struct TlsListener {
     logged: Mutex<Logged>,
 }
 
-/// What the log says about a listener.
+/// What has already been logged about a listener.
 #[derive(Default)]
 struct Logged {
-    /// Why its files, which differ from what is in use, are rejected.
+    /// Why the listener's changed files are rejected.
     rejections: Vec<String>,
-    /// The name and the key identifier of its certificate's issuer.
+    /// The name and the key identifier of the issuer of the listener's certificate.
     issuer: Option<(String, Vec<u8>)>,
     /// When the next expiry warning is due, in seconds since 1970.
     next_warning: u64,
 }
 
-/// What a node's TLS files mean for a restart.
+/// The state of a node's TLS files, as far as it affects a restart.
 #[derive(PartialEq, Eq, Debug)]
 pub struct TlsStatus {
     /// Why files are rejected, each as the end of a sentence about the node.
     pub faults: Vec<String>,
     /// Whether `faults` describes the files as they are now.
     pub is_checked: bool,
-    /// Whether the certificate for other nodes has expired, so that no new connection with one succeeds.
+    /// Whether the certificate for inter-node connections has expired, in which case no new connection to another node
+    /// succeeds.
     pub has_expired: bool,
 }
 
@@ -72,7 +74,7 @@ pub fn unix_seconds(clock: &Clock) -> u64 {
     u64::try_from(clock.wall().as_millis() / 1000).unwrap_or(0)
 }
 
-/// The name of each store that has certificates, with the one that expires first.
+/// Returns the name of each non-empty store, with the certificate in it that expires first.
 pub fn first_to_expire(
     credentials: &Credentials,
 ) -> impl Iterator<Item = (&'static str, Certificate<'_>)> {
@@ -119,7 +121,7 @@ impl NodeTls {
         })
     }
 
-    /// The internal listener comes first.
+    /// Returns the listeners, with the internal listener first.
     pub fn listeners(&self) -> &[Arc<TlsListener>] {
         &self.listeners
     }
@@ -132,7 +134,7 @@ impl NodeTls {
             .cloned()
     }
 
-    /// The same, for a listener that has no principals.
+    /// Returns only the TLS context, for a listener that does not map certificates to principals. `None` without TLS.
     pub fn context(&self, name: &str) -> Option<Arc<TlsContext>> {
         self.listener(name)
             .map(|listener| Arc::clone(&listener.context))
@@ -149,14 +151,15 @@ impl NodeTls {
         .await
     }
 
-    /// Ends the check of the files with these digests, and waits until the next one is due.
+    /// Records that the files with these digests have been checked, and waits until the next check is due.
     pub async fn wait_for_next_check(&self, digests: Vec<u8>) {
         self.checked.send_replace(digests);
         // A timeout is the ordinary case.
         let _ = tokio::time::timeout(RELOAD_INTERVAL, self.is_check_wanted.notified()).await;
     }
 
-    /// Has changed files checked first: a script may ask for a restart right after it has replaced one.
+    /// Returns the status of the TLS files. Changed files are checked first, because a script may request a restart
+    /// right after replacing a file.
     pub async fn status(&self, clock: &Clock) -> TlsStatus {
         let check = async {
             let (digests, mut checked) = (self.digests().await, self.checked.subscribe());
@@ -255,7 +258,8 @@ impl TlsListener {
             .map(|name| Principal::user(&name))
     }
 
-    /// Takes the outcome for each store: whether it was replaced, or why it is rejected. Logs what is new.
+    /// Records the outcome of a reload for each store: whether it was replaced, or why it was rejected. Logs only what
+    /// has not been logged yet.
     pub fn record(&self, outcomes: [Result<bool, String>; 2], now: u64) {
         let (listener, stores, mut logged) =
             (&self.name, self.context.stores(), self.logged.lock());
@@ -291,7 +295,7 @@ impl TlsListener {
         tracing::warn!(target: "chronik_server::security::tls", event = "tls_certificate_unusable", listener = %self.name, "this node's certificate {why}, so other nodes are likely to refuse it; correct the file and restart the node");
     }
 
-    /// Returns whether it logged a warning.
+    /// Warns if a certificate of the chain expires soon, and returns whether it did.
     fn warn_of_expiry(&self, now: u64) -> bool {
         let credentials = self.context.credentials();
         let chain = credentials

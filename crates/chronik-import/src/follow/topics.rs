@@ -1,4 +1,4 @@
-//! Adds the source's new topics and partitions to a running copy, and looks for changes of their settings.
+//! Adds the source's new topics and partitions to a running copy, and checks the topics for changed settings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use crate::settings::Overrides;
 use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy, count};
 use crate::topics::IfAbsent;
 
-/// How long a topic that was refused is left alone.
+/// How long to wait before retrying a topic that could not be added.
 const REFUSAL_WAIT: Duration = Duration::from_secs(30);
 
 struct Known {
     copy: Arc<TopicCopy>,
-    /// `None` until they were read.
+    /// The settings that the topic overrides at the source. `None` until they have been read.
     overrides: Option<Overrides>,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Topics {
     selection: Selection,
     if_absent: IfAbsent,
     known: BTreeMap<String, Known>,
-    /// When to try each again, and the warning.
+    /// The topics that could not be added, each with the time of its next attempt and the warning to show.
     refused: BTreeMap<String, (Instant, String)>,
     changes: Changes,
 }
@@ -105,7 +105,7 @@ impl Topics {
         let (mut singly, together): (Vec<_>, Vec<_>) =
             (wanted.into_iter()).partition(|name| self.refused.contains_key(name));
         singly.retain(|name| self.refused[name].0 <= now);
-        // One topic that is refused would keep all from being created.
+        // A single rejected topic fails the whole batch, so after a failure each topic is tried on its own.
         if !together.is_empty() && self.add(migration, together.clone()).await.is_err() {
             singly.extend(together);
         }
@@ -149,8 +149,9 @@ impl Topics {
         Ok(())
     }
 
-    /// Reads the settings of all topics, or of the new ones. With `catches_up`, one that has recorded none
-    /// gets the source's retention if its own is shorter.
+    /// Applies changes of the source's settings to all topics if `of_all` is set, and otherwise only to new topics.
+    /// With `catches_up`, a copy that has not recorded the source's settings yet gets the source's retention if its own
+    /// is shorter.
     pub(super) async fn follow_settings(
         &mut self,
         migration: &Migration<'_>,

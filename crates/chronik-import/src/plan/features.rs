@@ -1,4 +1,4 @@
-//! What the source has beside its topics, and whether that moves.
+//! Reports which features the source uses besides topics, and whether a migration moves them.
 
 use std::collections::BTreeSet;
 
@@ -19,13 +19,14 @@ const PLUGINS: [&str; 7] = [
     "principal.builder.class",
     "sasl.server.callback.handler.class",
 ];
-/// Kafka lists these only where they are set, and without their values.
+/// Settings that grant access without ACLs. Kafka lists them only if they are set, and hides their values.
 const ACCESS: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
-/// The classes of Kafka itself, whose work Chronik does too.
+/// The packages of Kafka's own classes, for which Chronik has built-in equivalents.
 const STANDARD_PACKAGES: [&str; 2] = ["org.apache.kafka.", "kafka."];
 
 impl Planner {
-    /// `None` if the source does not have the feature, or after a finding that says why it was not read.
+    /// Unwraps the result of a request to the source. Returns `None` if the source lacks the feature, or if the request
+    /// failed, in which case a finding is added.
     fn readable<T>(&mut self, what: &str, result: Result<T, ClientError>) -> Option<T> {
         let error = match result {
             Ok(found) => return Some(found),
@@ -83,7 +84,8 @@ impl Planner {
                 .map(|listed| listed.transactional_id)
                 .collect(),
         );
-        // Kafka refuses the request where tokens are off or the connection has no login.
+        // Errors are ignored, because Kafka rejects the request if tokens are disabled or the connection is
+        // unauthenticated.
         let tokens = client.tokens().await.unwrap_or_default();
         if !tokens.is_empty() {
             let text = format!(
@@ -145,7 +147,7 @@ impl Planner {
         );
     }
 
-    /// One broker speaks for all.
+    /// Checks the settings of one broker, and assumes that the other brokers have the same.
     async fn check_broker(&mut self) {
         let client = self.source.client.clone();
         let Some(node) = client.cluster().brokers.keys().next().copied() else {

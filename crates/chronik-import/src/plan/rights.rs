@@ -1,4 +1,4 @@
-//! The rights that the two users of a move lack.
+//! Finds the permissions that the migration's users lack at the source and at the target.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::groups::for_each;
 
-/// Create is checked by validating the new topics, because it may be granted on the cluster instead.
+/// The operations needed on each topic at the target. Create is checked by validating the new topics instead, because
+/// it may be granted on the cluster.
 const AT_TARGET: [(AclOperation, &str); 4] = [
     (Read, "Read"),
     (Alter, "Alter"),
@@ -20,7 +21,7 @@ const AT_TARGET: [(AclOperation, &str); 4] = [
 const AT_SOURCE: [(AclOperation, &str); 2] = [(Read, "Read"), (DescribeConfigs, "DescribeConfigs")];
 
 impl Planner {
-    /// Returns the topics for which no right is missing.
+    /// Reports missing permissions, and returns the topics for which none is missing.
     pub(super) async fn check_rights(&mut self, names: &[String]) -> Result<Vec<String>, Error> {
         let source = self.source.clone();
         let mut lacking = self.check_topics(&source, names, &AT_SOURCE).await?;

@@ -1,4 +1,4 @@
-//! What a restore refuses or warns of before it changes anything.
+//! The checks and warnings that precede any change by a restore.
 
 use chronik_controller::topic_config::validate_topic;
 use chronik_controller::{registry_topic, schema_validation};
@@ -11,7 +11,7 @@ use super::{PlannedTopic, Restore, RestoreOptions, TargetState};
 use crate::error::Error;
 
 impl Restore<'_> {
-    /// A dry run fails for the same options as the restore would.
+    /// Validates the options up front, so that a dry run rejects the same options as the restore would.
     pub(super) fn check_options(&self, options: &RestoreOptions) -> Result<(), Error> {
         let configs = options
             .configs
@@ -120,7 +120,7 @@ impl Restore<'_> {
             ));
         }
         if let Some(number) = options.generation.filter(|_| !plan.is_empty()) {
-            // Generations expire, and the later ones then have lower numbers.
+            // The end time is shown because numbers shift: when a generation expires, the later ones get lower numbers.
             let points = plan.iter().flat_map(|topic| &topic.points);
             let chosen = points.filter_map(|point| point.earlier.get(number.checked_sub(1)?));
             let Some(ended) = chosen.map(|generation| generation.ended).max() else {
@@ -155,7 +155,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Another cluster's registry gives the ids in the restored records to other schemas.
+    /// Whether the backup is another cluster's and has a schema registry. The target's registry may then use the schema
+    /// ids in the restored records for other schemas.
     pub(super) fn has_other_schemas(&self) -> bool {
         (self.backup.catalog.topics.iter()).any(|topic| is_on(topic, registry_topic::OWNED))
             && self.target.client.cluster().id != Some(self.cluster())

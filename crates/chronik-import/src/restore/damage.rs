@@ -1,4 +1,4 @@
-//! Damaged objects, and what each means for a restore that goes on without it. No I/O.
+//! Describes damaged objects, and the consequences of restoring without them. No I/O.
 
 use std::fmt;
 use std::ops::Range;
@@ -14,20 +14,20 @@ use super::PlannedTopic;
 /// An object that is missing or corrupt.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DamagedObject {
-    /// Names it.
+    /// The error, which names the object.
     pub error: ArchiveError,
-    /// The name in the backup and the partition, if it belongs to one.
+    /// The topic's name in the backup and the partition, if the object belongs to a partition.
     pub partition: Option<(String, PartitionId)>,
-    /// The offsets that are lost with it, if they are known.
+    /// The offsets that are lost with the object, if they are known.
     pub lost: Option<Range<Offset>>,
-    /// What follows from it, as a sentence.
+    /// The consequence of the damage, as a sentence.
     pub effect: String,
-    /// Whether a restore reads its other copy instead.
+    /// Whether the object has an intact second copy, which a restore reads instead.
     pub has_intact_copy: bool,
 }
 
 impl DamagedObject {
-    /// The name of its topic, if it belongs to one.
+    /// The topic's name, if the object belongs to a topic.
     pub fn topic(&self) -> Option<&String> {
         self.partition.as_ref().map(|(topic, _)| topic)
     }

@@ -1,7 +1,7 @@
-//! Brings back the dynamic settings of the cluster, its groups and its subscriptions to client metrics.
+//! Restores the dynamic settings of the cluster, its groups and its client metrics subscriptions.
 //!
-//! Keeps: no value that the target has set is replaced, and no restored default deletes from another topic. Whatever is
-//! left out is a warning with its value.
+//! Keeps: no value that is set at the target is replaced, and no restored default deletes records of another topic.
+//! Each skipped setting is reported in a warning, with its value.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::settings::is_same;
 pub struct SettingsPlan(pub(super) Vec<(ConfigTarget, Vec<(String, String)>)>);
 
 impl SettingsPlan {
-    /// Each as `NAME=VALUE for TARGET`.
+    /// Formats each setting as `NAME=VALUE for TARGET`.
     pub fn texts(&self) -> Vec<String> {
         self.0
             .iter()
@@ -36,7 +36,7 @@ impl SettingsPlan {
 }
 
 fn text(target: &ConfigTarget, name: &str, value: &str) -> String {
-    // An unknown name may be the password of a plug-in.
+    // The value of an unknown setting is hidden too, because it may be a plug-in's password.
     let is_hidden = matches!(target, ConfigTarget::Cluster | ConfigTarget::Broker(_))
         && broker_config(name).is_none_or(|row| row.sensitive);
     format!(
@@ -53,7 +53,7 @@ fn is_own(entry: &ConfigEntry) -> bool {
 }
 
 impl Restore<'_> {
-    /// Changes nothing.
+    /// Decides which settings to restore. Changes nothing.
     pub async fn plan_settings(&self, topics: &[PlannedTopic]) -> Result<SettingsPlan, Error> {
         let mut plan = SettingsPlan::default();
         let Ok(image) = MetadataImage::decode(&self.backup.catalog.image) else {
@@ -101,7 +101,7 @@ impl Restore<'_> {
         Ok(plan)
     }
 
-    /// Why a setting of the cluster would harm the target.
+    /// Returns the reason why restoring this cluster setting would harm the target, if there is one.
     async fn obstacle(
         &self,
         name: &str,
@@ -147,7 +147,8 @@ impl Restore<'_> {
         Ok(is_in_use.then_some("it can delete, and the target is in use; `chronik config set --cluster --dry-run` shows what"))
     }
 
-    /// Sets those of the cluster, or else the others, and adds those that the target has taken to `restored`.
+    /// Applies the plan's cluster settings if `of_cluster` is set, and otherwise all its other settings. Adds the
+    /// settings that the target accepted to `restored`.
     pub(super) async fn set_settings(
         &self,
         plan: &SettingsPlan,
@@ -164,7 +165,8 @@ impl Restore<'_> {
                 .cloned()
                 .map(|(name, value)| ConfigChange::Set(name, value))
                 .collect();
-            // Some are valid only together, and one that is refused must not cost the others.
+            // The settings are sent together first, because some are valid only in combination. If that fails, they are
+            // sent one by one, so that a rejected setting does not block the others.
             let are_set =
                 refusal(self.target.client.alter_configs(target, &changes).await)?.is_ok();
             let mut taken = Vec::new();
@@ -183,8 +185,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Restores what the files of `chronik.apply` had declared, so that an older file revives no password or topic. Nodes
-    /// whose files wait for the restore then take them as applied.
+    /// Restores the record of what the `chronik.apply` files had declared, so that an older file does not bring back a
+    /// password or a topic. Nodes whose files are waiting for the restore then treat those files as applied.
     pub(super) async fn release_files(&self) {
         let image = MetadataImage::decode(&self.backup.catalog.image).unwrap_or_default();
         let mut rounds = AppliedFiles(&image).rounds();
@@ -211,7 +213,8 @@ impl Restore<'_> {
     }
 }
 
-/// The inner error is the target's reason for a refusal. Any other failure ends the restore.
+/// Separates a rejection by the target, whose reason becomes the inner error, from any other failure, which ends the
+/// restore.
 pub(super) fn refusal<T>(result: Result<T, ClientError>) -> Result<Result<T, String>, Error> {
     match result {
         Err(error @ ClientError::Refused { .. }) if !error.is_retriable() => {

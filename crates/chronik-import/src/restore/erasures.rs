@@ -1,6 +1,6 @@
-//! Gives a restored topic the note of its erased rows, so that no table of it brings them back.
+//! Restores a topic's list of erased rows, so that no table built from the topic brings them back.
 //!
-//! An erasure outlives a restore of an earlier time, so the note is that of the newest catalog.
+//! An erasure must also hold after a restore to an earlier time, so the list comes from the newest catalog.
 
 use chronik_controller::table::{ERASURES, Erasures, MODE};
 use chronik_remote::{Backup, CatalogTopic, OnDamage};
@@ -20,7 +20,7 @@ impl Restore<'_> {
             .unwrap_or_default())
     }
 
-    /// The value of `chronik.table.erasures`, if the topic needs one and the target takes it.
+    /// The value of `chronik.table.erasures`, if the topic needs it and the target accepts it.
     pub(super) async fn erasures_of(
         &self,
         planned: &PlannedTopic,
@@ -33,7 +33,8 @@ impl Restore<'_> {
             .unwrap_or(original);
         let mut erasures = Erasures::parse(newest.setting(ERASURES).unwrap_or_default());
         let is_noted = !erasures.0.is_empty();
-        // The backup may not have the last note yet, and release 0.6.0 made none.
+        // A renamed table gets an entry for its original name even without known erasures. The backup may lack the
+        // latest ones, and release 0.6.0 did not record any.
         if planned.name != original.name
             && newest
                 .setting(MODE)

@@ -1,4 +1,4 @@
-//! What a store has: `chronik remote list`. Reads no records.
+//! Lists the backups in a store, for `chronik remote list`. Reads no records.
 
 use chronik_io::Clock;
 use chronik_io::store::Store;
@@ -15,13 +15,13 @@ use crate::observer::Observer;
 /// The backup of one cluster.
 #[derive(Clone, Debug)]
 pub struct ListedCluster {
-    /// Its id.
+    /// The cluster's id.
     pub id: ClusterId,
-    /// When its last index or catalog was written.
+    /// When the backup's last index or catalog was written.
     pub written: Timestamp,
-    /// The beginning of its restore window; 0 if nothing was ever deleted.
+    /// The start of the restore window. 0 if nothing was ever deleted from the backup.
     pub horizon: Timestamp,
-    /// By name, without those that were deleted before the window.
+    /// The topics, sorted by name, except those deleted before the restore window.
     pub topics: Vec<ListedTopic>,
 }
 
@@ -49,7 +49,7 @@ impl ListedTopic {
     }
 }
 
-/// Sorted by name, and then by the time of deletion.
+/// Summarizes the topics, sorted by name and then by deletion time.
 pub(super) async fn describe_topics(
     backup: &mut Backup,
     mut topics: Vec<CatalogTopic>,
@@ -58,7 +58,7 @@ pub(super) async fn describe_topics(
     topics.sort_by_cached_key(|topic| (topic.name.clone(), topic.deleted.is_none(), topic.deleted));
     backup.recall(&topics).await?;
     let cataloged = backup.first_cataloged(&topics).await?;
-    // The search for the chunks of a damaged manifest would read them all.
+    // Damage is not skipped here, because recovering from a damaged manifest would read all its chunks.
     let before = std::mem::replace(&mut backup.on_damage, OnDamage::Fail);
     let points = newest_points(backup, &topics, observer).await;
     backup.on_damage = before;
@@ -69,7 +69,8 @@ pub(super) async fn describe_topics(
     Ok(listed.collect())
 }
 
-/// The named cluster, or else all of the store. One that cannot be read is an error of its own.
+/// Lists the named cluster's backup, or else all backups in the store. A backup that cannot be read yields an error
+/// entry, and the others are still listed.
 pub async fn list_backups(
     store: &Store,
     cluster: Option<String>,

@@ -1,6 +1,6 @@
-//! Gives the groups their offsets of the restored topics.
+//! Restores the groups' offsets for the restored topics.
 //!
-//! Keeps: no offset lies outside the restored records, where a consumer would reset it, and none is set
+//! Keeps: no offset lies outside the restored records, because a consumer would reset such an offset. No offset is set
 //! after a topic's promotion.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::groups::{self, Groups};
 use crate::topic_copy::TopicCopy;
 
-/// Offsets that one topic makes older by more than this are worth a warning.
+/// A warning is shown if one topic's older backup sets the groups' offsets back by more than this.
 const HELD_BACK_MS: i64 = 600_000;
 
 impl Restore<'_> {
@@ -29,7 +29,8 @@ impl Restore<'_> {
         if !options.brings_groups || plan.is_empty() {
             return Ok(Vec::new());
         }
-        // A topic that was never whole would set every group back to its first snapshot.
+        // Topics whose backup has never been complete are ignored, because they would rewind every group to its first
+        // snapshot.
         let whole = plan
             .iter()
             .filter(|topic| topic.covered > Timestamp::default());

@@ -1,7 +1,9 @@
-//! What a topic that is being restored records of the manifests that it reads. No I/O.
+//! The pin, which records in a topic the manifests that its restore reads, so that a resumed run reads the same ones.
+//! No I/O.
 //!
-//! It follows `backup/<cluster id>/<topic id>/` in `chronik.import.source`. Absent: fingerprints for more than
-//! 3,200 partitions, which the value has no room for. A manifest that lands late then ends the restore.
+//! The pin is stored in `chronik.import.source`, after `backup/<cluster id>/<topic id>/`. Absent: fingerprints for more
+//! than 3,200 partitions, because they do not fit in the value. Without them, a manifest that is uploaded late makes
+//! the restore fail.
 
 use chronik_remote::{Choice, Fingerprint, PartitionPoint};
 use chronik_types::Timestamp;
@@ -18,33 +20,34 @@ pub(super) struct Asked {
     pub(super) since: i64,
 }
 
-/// The run that has created the topic.
+/// The run that created the topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct FirstRun {
-    /// The time of the newest index that it has read.
+    /// The time of the newest index that the run read.
     pub(super) written: i64,
-    /// The ages that it was given for `--at` and `--since`.
+    /// The values of `--at` and `--since`, if they were given as ages.
     pub(super) at_age: Option<i64>,
     pub(super) since_age: Option<i64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Pin {
-    /// `None` in a pin of release 0.3.0.
+    /// `None` in a pin written by release 0.3.0.
     pub(super) first_run: Option<FirstRun>,
     /// The time of the newest manifest.
     until: i64,
     pub(super) covered: i64,
     pub(super) asked: Asked,
-    /// Of the names of all manifests.
+    /// A checksum of the names of all manifests.
     pub(super) digest: u64,
-    /// `None` in a pin of release 0.3.0.
+    /// The partition count. `None` in a pin written by release 0.3.0.
     pub(super) partitions: Option<i32>,
-    /// Hexadecimal digits with one fingerprint or four.
+    /// The fingerprints of the partitions' manifests, as hexadecimal digits. Each digit holds either one fingerprint or
+    /// four.
     fingerprints: String,
 }
 
-/// The bits of each fingerprint.
+/// The number of bits per fingerprint. Returns `None` if there are too many partitions for fingerprints.
 const fn bits(partitions: usize) -> Option<u32> {
     match partitions {
         _ if partitions <= FINGERPRINT_DIGITS_MAX => Some(DIGIT_BITS),
@@ -88,7 +91,7 @@ impl Pin {
         }
     }
 
-    /// Finds the manifest of a partition again.
+    /// Returns the criteria that select the partition's pinned manifest again.
     pub(super) fn choice(&self, partition: i32) -> Choice {
         let fingerprint = || {
             let bits = bits(usize::try_from(self.partitions?).ok()?)?;

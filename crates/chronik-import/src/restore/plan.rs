@@ -1,7 +1,7 @@
 //! Decides which manifests a restore reads, and what the target already has. Changes nothing.
 //!
-//! Keeps: a restore that is resumed reads the manifests that it began with, although the cluster may have
-//! written newer ones. Those may follow other records, or lack the tombstones of values that were imported.
+//! Keeps: a resumed restore reads the manifests that it began with, even if the cluster has written newer ones. A newer
+//! manifest may continue from different records, or lack the tombstones for values that were already imported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,17 +25,17 @@ use crate::topic_copy::TopicCopy;
 /// What to restore, and how.
 #[derive(Clone, Debug, Default)]
 pub struct RestoreOptions {
-    /// Names, or the ids of deleted topics.
+    /// The topics to restore, by name. A deleted topic can be selected by its id.
     pub selection: Selection,
-    /// The name at the target of the one selected topic.
+    /// A new name for the topic at the target. Only one topic may be selected then.
     pub rename: Option<String>,
     /// See [`Choice::generation`].
     pub generation: Option<usize>,
     /// Leaves out the records before this time, except in compacted topics.
     pub since: Option<Moment>,
-    /// By default the original's, as far as the target has brokers.
+    /// The replication factor. Defaults to the original's, capped at the target's number of brokers.
     pub replication_factor: Option<i16>,
-    /// Replace the settings of the backup.
+    /// Topic settings that override those in the backup.
     pub configs: BTreeMap<String, String>,
     /// Whether to set the groups' offsets.
     pub brings_groups: bool,
@@ -45,46 +45,46 @@ pub struct RestoreOptions {
     pub ignores_schema_ids: bool,
 }
 
-/// What the target has of a topic.
+/// How far a topic has been restored at the target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TargetState {
-    /// Nothing.
+    /// The topic does not exist at the target.
     Absent,
-    /// An unfinished restore.
+    /// A restore of the topic has begun but not finished.
     Begun,
-    /// A finished one, which stays as it is.
+    /// The topic is completely restored, and is left unchanged.
     Restored,
 }
 
-/// A topic of the backup, as it will come back.
+/// A topic of the backup, as it will be restored.
 #[derive(Clone, Debug)]
 pub struct PlannedTopic {
-    /// Its name at the target.
+    /// The topic's name at the target.
     pub name: String,
-    /// As the catalog has it.
+    /// The topic's entry in the catalog.
     pub original: CatalogTopic,
-    /// What the target has of it.
+    /// How far the topic has been restored.
     pub state: TargetState,
-    /// The backup has every record that was committed before this time; 0 if that was never so.
+    /// The backup has every record that was committed before this time. 0 if the backup has never been complete.
     pub covered: Timestamp,
     /// The records before this time are left out.
     pub since: Option<Timestamp>,
-    /// Whether its settings are from an older catalog than the one that is due, or from none.
+    /// Whether the settings may be outdated or missing, because the right catalog was not available.
     pub(super) has_guessed_settings: bool,
     pub(super) points: Vec<PartitionPoint>,
-    /// The settings of retention that an unfinished restore has at the target.
+    /// The retention settings that a partly restored topic has at the target.
     pub(super) retention: Vec<ConfigEntry>,
     /// The value of `chronik.import.source`.
     pub(super) identity: String,
 }
 
 impl PlannedTopic {
-    /// Of its stored batches.
+    /// The total size of the stored batches.
     pub fn bytes(&self) -> u64 {
         self.points.iter().map(|point| point.manifest.bytes()).sum()
     }
 
-    /// From each partition's log start to its end.
+    /// The number of offsets from log start to log end, summed over the partitions.
     pub fn offsets(&self) -> i64 {
         let manifests = self.points.iter().map(|point| &point.manifest);
         manifests
@@ -106,7 +106,7 @@ impl PlannedTopic {
         partition_keys.zip(&self.points)
     }
 
-    /// The settings of schema validation, and the others.
+    /// Splits the topic's settings into those for schema validation and all others.
     pub(super) fn settings(&self) -> (Vec<ConfigEntry>, Vec<ConfigEntry>) {
         let entries = self.original.settings.iter().map(|setting| ConfigEntry {
             name: setting.name.clone(),
@@ -123,7 +123,7 @@ impl PlannedTopic {
         entries.partition(|entry| schema_validation::NAMES.contains(&&*entry.name))
     }
 
-    /// Whether the built-in registry had the topic, and gets it again.
+    /// Whether the built-in registry owned the topic, and will own it again after the restore.
     pub(super) fn is_registry_topic(&self) -> bool {
         let owned = self.original.setting(registry_topic::OWNED);
         self.name == registry_topic::TOPIC && owned.is_some_and(registry_topic::is_true)
@@ -143,7 +143,7 @@ fn millis(time: Option<Timestamp>) -> i64 {
     time.unwrap_or_default().as_millis()
 }
 
-/// The options of a first run, for a message.
+/// Formats the options of the first run as flags, for a message.
 fn flags(asked: Asked) -> String {
     let flags = [
         (asked.at > 0).then(|| format!("--at {}", rfc3339(asked.at))),
@@ -157,7 +157,8 @@ fn flags(asked: Asked) -> String {
 }
 
 impl Restore<'_> {
-    /// Fails unless every selected topic can be restored. Warns of what the operator may not expect.
+    /// Plans the restore, and fails unless every selected topic can be restored. Warns of effects that the operator may
+    /// not expect.
     pub async fn plan(&mut self, options: &RestoreOptions) -> Result<Vec<PlannedTopic>, Error> {
         self.check_options(options)?;
         let mut existing = self.find_existing(options).await?;
@@ -196,7 +197,7 @@ impl Restore<'_> {
         Ok(plan)
     }
 
-    /// The target's topics that have the name of one that may be selected.
+    /// Returns the target's topics whose names the selected topics may need.
     async fn find_existing(&self, options: &RestoreOptions) -> Result<Existing, Error> {
         let selection = &options.selection;
         let topics = self.backup.catalog.topics.iter();
@@ -212,7 +213,8 @@ impl Restore<'_> {
         self.target.existing(&names).await
     }
 
-    /// What the target has of a topic of the backup. `None` also if it has another topic of that name.
+    /// Finds an earlier restore of this topic at the target. Returns `None` if the name is unused or belongs to an
+    /// unrelated topic.
     fn begun<'e>(
         &self,
         topic: &CatalogTopic,
@@ -233,7 +235,8 @@ impl Restore<'_> {
         format!("backup/{}/{}/", self.cluster(), topic.id)
     }
 
-    /// An age means what it meant in the run that is repeated.
+    /// Resolves the options that choose the records. When a run is repeated, an age resolves to the same time as in the
+    /// first run.
     fn asked(&self, options: &RestoreOptions, existing: &Existing) -> Asked {
         let now = Asked {
             generation: options.generation.unwrap_or(0),
@@ -313,7 +316,8 @@ impl Restore<'_> {
         Ok(chosen)
     }
 
-    /// Fails if the target has another topic, or another state of this one, under a topic's name.
+    /// Pairs each topic with the pin of an earlier run, if any. Fails if the target uses the name for an unrelated
+    /// topic, or for this topic at another time or generation.
     fn pair(
         &self,
         originals: &[CatalogTopic],
@@ -348,7 +352,7 @@ impl Restore<'_> {
                 }
                 Some((copy, pin, state)) => {
                     (topic.state, topic.retention) = (state, copy.retention.clone());
-                    // The original may have got more since.
+                    // The original may have gained partitions since the first run.
                     topic.original.partitions = pin.partitions.unwrap_or(original.partitions);
                     wanted.push(Wanted {
                         topic,
@@ -423,7 +427,8 @@ impl Restore<'_> {
         Ok(plan)
     }
 
-    /// Moves the log starts for `--since`. A compacted topic would lose keys that have not changed lately.
+    /// Advances the log start offsets for `--since`. Compacted topics are exempt, because they would lose the keys that
+    /// have not changed since then.
     async fn leave_out_history(
         &self,
         plan: &mut [PlannedTopic],

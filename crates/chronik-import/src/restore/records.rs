@@ -1,4 +1,4 @@
-//! Imports the chunks of each partition from where the target's log ends.
+//! Imports each partition's chunks, starting at the target's log end offset.
 //!
 //! Keeps: a chunk that cannot be read stops its partition, unless damage is to be skipped. Each offset that is skipped is
 //! reported.
@@ -23,17 +23,20 @@ use crate::requests::{self, Import, Imported};
 use crate::route::{Fault, Partition, Results, with_nothing};
 use crate::topic_copy::TopicCopy;
 
-/// Partitions that are read at a time.
+/// The number of partitions that are read concurrently.
 const PARTITIONS_AT_ONCE: usize = 16;
 /// Pieces are joined into requests of at least this size.
 const REQUEST_BYTES_MIN: usize = 512 << 10;
-/// A partition with many reads is alone, and has the memory for larger requests, which the target syncs less often.
+/// The request size grows by this much per concurrent read. A partition gets many reads only when it runs alone, so
+/// there is memory for larger requests, which let the target sync less often.
 const REQUEST_BYTES_PER_READ: usize = 64 << 10;
 /// With a slow store, pieces are sent after this time, so that the restore makes progress and its connection stays open.
 const JOIN_TIME_MAX: Duration = Duration::from_millis(500);
-/// Of one partition: a quarter as many as it has reads, and at least these.
+/// The lower bound on a partition's limit of requests in flight. The limit is otherwise a quarter of its concurrent
+/// reads.
 const REQUESTS_IN_FLIGHT_MIN: usize = 3;
-/// The reads of the store that the partitions share, and the most of one. Each holds up to about 1 MiB.
+/// The number of concurrent store reads for all partitions together, and the maximum for one partition. Each read holds
+/// up to about 1 MiB.
 const READS_AT_ONCE: usize = 48;
 const PARTITION_READS_MAX: usize = 32;
 const RETRY_WAIT: Duration = Duration::from_millis(200);
@@ -41,18 +44,18 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) type Topics<'a> = [(&'a PlannedTopic, Arc<TopicCopy>)];
 
-/// A partition of the target, and what it gets.
+/// A partition of the target, and the manifest to import into it.
 pub(super) struct Job<'a> {
     pub(super) partition: Partition,
     pub(super) partition_key: PartitionKey,
     pub(super) manifest: &'a Manifest,
-    /// The name of its topic in the backup.
+    /// The topic's name in the backup.
     original: &'a str,
     /// The damage that is not reported yet, because the next piece may extend it.
     damage: RefCell<Vec<Damage>>,
     /// The damage that begins below this offset is known, so a further attempt does not report it again.
     damage_end: Cell<Option<Offset>>,
-    /// Where the target's log is known to end.
+    /// The last known log end offset at the target.
     end: Cell<i64>,
     request_limit: Cell<RequestLimit>,
 }
@@ -72,7 +75,8 @@ impl Job<'_> {
     }
 }
 
-/// How many reads a partition gets for its size, if these sizes are read `at_once` at a time.
+/// Returns a function from a partition's size to its number of concurrent reads, given that partitions of these `sizes`
+/// are read `at_once` at a time.
 pub(super) fn reads_ahead(
     sizes: impl Iterator<Item = u64>,
     at_once: usize,
@@ -192,7 +196,8 @@ impl Pipeline<'_> {
         Ok(())
     }
 
-    /// Any request in flight may be the one that has closed the connection.
+    /// Updates the request limit if the connection has closed. Uses the largest request in flight, because any of them
+    /// may have caused the close.
     fn note_failure(&self, failed_bytes: usize) {
         if self.connection.is_closed() {
             let largest = self
@@ -249,7 +254,8 @@ impl Restore<'_> {
         }
     }
 
-    /// Repeats the partitions whose faults may pass, for as long as any makes progress within the client's patience.
+    /// Imports all partitions. Retries those with transient faults until no partition has made progress for the
+    /// client's `patience`.
     async fn import_all(
         &self,
         jobs: &[Job<'_>],
@@ -393,7 +399,7 @@ impl Restore<'_> {
             }
         }
         if end < manifest.end().get() {
-            // The last records are deleted or lost, and only their offsets remain.
+            // The last records were deleted or lost, so an empty batch advances the log past their offsets.
             end = manifest.end().get();
             joined.push(empty_batch(end - 1));
         }
@@ -409,7 +415,7 @@ impl Restore<'_> {
         }
     }
 
-    /// Imports into each partition, unless its log no longer ends where the import expects.
+    /// Imports into each partition, unless its log end offset already differs from the expected one.
     pub(super) async fn append_once(
         &self,
         partitions: &[Partition],
@@ -438,7 +444,8 @@ impl Restore<'_> {
     }
 }
 
-/// Splits off the leading batches that fit into the limit, and at least one. `None` if no batch would remain.
+/// Splits off the leading batches that fit into the limit, and at least one batch. Returns `None` if no batch would
+/// remain.
 fn split_to_limit(batches: &mut Bytes, bytes_max: usize) -> Option<Bytes> {
     if batches.len() <= bytes_max {
         return None;

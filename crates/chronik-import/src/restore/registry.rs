@@ -1,7 +1,7 @@
-//! Gives a restored `_schemas` to the schema registry.
+//! Hands a restored `_schemas` topic over to the schema registry.
 //!
-//! Keeps: no id is given out again that was given out after the backup. Records of other topics, and the caches
-//! of clients, may have such an id.
+//! Keeps: a schema id that was assigned after the backup is not assigned again, because records of other topics and the
+//! caches of clients may still use it.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::requests::Import;
 use crate::route::Partition;
 
-/// Far more than a registry assigns in a day.
+/// The number of schema ids to skip, which is far more than a registry assigns in a day.
 const SKIPPED_IDS: i32 = 10_000;
 const READS_AHEAD: usize = 16;
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
@@ -29,7 +29,8 @@ fn unreadable(error: BatchError) -> Error {
     Error::Failed(format!("{}: {error}", registry_topic::TOPIC))
 }
 
-/// Whether it would take unchecked records without the registry, or make untyped rows.
+/// Whether the topic needs the registry. Without it, the topic would accept unvalidated records, or its table would get
+/// untyped rows.
 fn needs_schemas(topic: &PlannedTopic) -> bool {
     let setting = |name| topic.original.setting(name);
     setting(table::MODE).is_some_and(table::is_on)
@@ -40,7 +41,8 @@ fn needs_schemas(topic: &PlannedTopic) -> bool {
 }
 
 impl Restore<'_> {
-    /// Adds the topics that must stay read-only, because `_schemas` is unfinished and this run does not finish it.
+    /// Adds to `failed` the topics that must stay read-only, because they need `_schemas` and this run does not finish
+    /// restoring it.
     pub(super) async fn hold_for_schemas(
         &self,
         plan: &[&PlannedTopic],
@@ -71,7 +73,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Whether the restore of this backup's `_schemas` is finished, if it has begun.
+    /// Whether the restore of this backup's `_schemas` has finished. Returns `None` if it has not begun.
     pub(super) async fn schemas_at_target(&self) -> Result<Option<bool>, Error> {
         if !self.has_other_schemas() {
             return Ok(None);
@@ -91,7 +93,8 @@ impl Restore<'_> {
             .map(|copy| copy.is_promoted()))
     }
 
-    /// Follows the promotion, so every run repeats it, unless the topic says who owns it.
+    /// Makes the registry the owner of `_schemas`, unless the topic already has that setting. Every run repeats this
+    /// step, because it comes after the promotion and may have been interrupted.
     pub(super) async fn hand_over_schemas(&self) -> Result<(), Error> {
         let client = &self.target.client;
         let topic = registry_topic::TOPIC.to_owned();
@@ -138,7 +141,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Appends the records that skip the ids, unless an earlier run has.
+    /// Appends the records that make the registry skip `SKIPPED_IDS` ids, unless an earlier run has appended them.
     pub(super) async fn reserve_schema_ids(&self, topics: &Topics<'_>) -> Result<(), Error> {
         let Some((planned, copy)) = topics
             .iter()
@@ -176,7 +179,7 @@ impl Restore<'_> {
     }
 }
 
-/// Takes a record's offset, key and value.
+/// A callback that receives a record's offset, key and value.
 type Visitor<'a> = dyn FnMut(i64, Option<&[u8]>, Option<&[u8]>) + 'a;
 
 fn replay(visit: &mut Visitor<'_>, batches: &Bytes) -> Result<(), BatchError> {

@@ -1,18 +1,18 @@
 //! The largest request that a restore sends to one partition.
 //!
-//! A node closes the connection on a request that is too large, which looks like a fault of the network. So the limit is
-//! halved when a connection closes before it has stored anything, and doubled again after successes. If the larger
-//! requests fail again, the limit is real, and the next try comes much later.
+//! A node closes the connection if a request is too large, which looks like a network fault. The limit is therefore
+//! halved when a connection closes before the target has stored anything, and doubled again after successful requests.
+//! If the larger requests fail again, the node does have a limit, so the next increase is tried much later.
 
 /// Requests are not halved below this size.
 const BYTES_MIN: usize = 32 << 10;
-/// By how much the successes before the next try grow with each failed one.
+/// The factor by which `successes_needed` grows after each failed increase.
 const BACKOFF: u32 = 8;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestLimit {
     bytes: usize,
-    /// The limit before it was doubled, until a larger request is stored.
+    /// The limit before the last doubling. Cleared once the target stores a larger request.
     proven: Option<usize>,
     successes: u32,
     successes_needed: u32,
@@ -30,7 +30,7 @@ impl RequestLimit {
         self.bytes
     }
 
-    /// The target has stored a request of this size.
+    /// Updates the limit after the target has stored a request of this size.
     pub(super) fn after_success(mut self, request_bytes: usize) -> Self {
         self.proven.take_if(|proven| request_bytes > *proven);
         self.successes = self.successes.saturating_add(1);
@@ -45,7 +45,7 @@ impl RequestLimit {
         self
     }
 
-    /// The connection has closed with requests of up to this size in flight.
+    /// Updates the limit after the connection has closed with requests of up to this size in flight.
     pub(super) fn after_close(mut self, request_bytes: usize, has_stored_any: bool) -> Self {
         self.successes = 0;
         if let Some(proven) = self.proven.take_if(|proven| request_bytes > *proven) {
@@ -65,7 +65,8 @@ mod tests {
 
     const WANTED: usize = 2_600_000;
 
-    /// Sends requests to a target that closes the connection on some. Returns the last size, and the failures.
+    /// Simulates requests to a target that closes the connection on some of them. Returns the final request size and
+    /// the number of failures.
     fn send(count: usize, is_closed: impl Fn(usize, usize) -> bool) -> (usize, usize) {
         let mut limit = RequestLimit::NONE;
         let mut failures = 0;

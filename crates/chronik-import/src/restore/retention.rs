@@ -1,4 +1,5 @@
-//! Warns of records that retention will delete as soon as their topic is restored, and keeps guessed settings from deleting any.
+//! Warns if retention will delete records as soon as their topic is restored. If a topic's latest settings are unknown,
+//! disables deletion for it.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,11 @@ use futures_util::{StreamExt, stream};
 use super::source::SMALL_READS_AT_ONCE;
 use super::{PlannedTopic, Restore, RestoreOptions, TargetState};
 
-/// Of each topic.
+/// The number of partitions per topic that are checked concurrently.
 const PARTITIONS_AT_ONCE: usize = 8;
 
-/// The first must not apply to `_schemas`, which is always compacted.
+/// Settings under which a topic deletes nothing. The first must not be applied to `_schemas`, which is always
+/// compacted.
 const KEEPING: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
@@ -24,7 +26,7 @@ const KEEPING: [(&str, &str); 4] = [
 ];
 
 impl PlannedTopic {
-    /// Replaces the settings that can delete, if they are guessed.
+    /// Replaces the settings that can delete records, if the topic's latest settings are unknown.
     pub(super) fn disarm(&self, configs: &mut BTreeMap<String, String>) {
         if self.has_guessed_settings {
             let keeping = KEEPING.iter().skip(usize::from(self.is_registry_topic()));
@@ -109,7 +111,7 @@ impl Restore<'_> {
         expired.fold(0, async |sum, bytes| sum + bytes).await
     }
 
-    /// Of the leading chunks whose records are all older than `time`.
+    /// The total size of the leading chunks whose records are all older than `time`.
     async fn bytes_before(
         &self,
         partition_key: PartitionKey,
@@ -130,7 +132,7 @@ impl Restore<'_> {
             ),
             ..Manifest::default()
         };
-        // The import reports a page that cannot be read.
+        // An unreadable page is ignored here, because the import reports it.
         let chunks = self
             .backup
             .archive

@@ -1,6 +1,7 @@
 //! Refuses to restore records that the target's registry would decode with other schemas.
 //!
-//! Absent: a named topic whose subjects do not begin with its name, and a registry with another topic than `_schemas`.
+//! Absent: a check for a topic that is selected by name and whose subjects do not begin with that name, and for a
+//! registry whose topic is not `_schemas`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ use crate::error::Error;
 /// A version of a subject, from a value in `_schemas`.
 struct Registered {
     subject: String,
-    /// With its context.
+    /// The schema's context and id.
     id: (String, i64),
     schema: String,
 }

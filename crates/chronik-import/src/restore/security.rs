@@ -1,4 +1,4 @@
-//! Brings back the users, ACLs and quotas of the catalog's metadata image.
+//! Restores the users, ACLs and quotas from the catalog's metadata image.
 //!
 //! Keeps: nothing that the target has is changed, and the ACLs exist before any record does.
 
@@ -17,7 +17,7 @@ const ITEMS_PER_REQUEST: usize = 500;
 
 type Limits = Vec<(String, Option<f64>)>;
 
-/// What the backup has and the target lacks.
+/// The users, ACLs and quotas that the backup has and the target lacks.
 #[derive(Debug, Default)]
 pub struct SecurityPlan {
     /// The names of the users.
@@ -30,14 +30,15 @@ pub struct SecurityPlan {
 }
 
 impl Restore<'_> {
-    /// Changes nothing. Fails if the backup has ACLs that the target would not enforce.
+    /// Decides which users, ACLs and quotas to restore, and changes nothing. Fails if the backup has ACLs that the
+    /// target would not enforce.
     pub async fn plan_security(&self) -> Result<SecurityPlan, Error> {
         let image = MetadataImage::decode(&self.backup.catalog.image).map_err(|error| {
             Error::Failed(format!("cannot read the backup's users and ACLs: {error}. --no-security restores without them"))
         })?;
         let client = &self.target.client;
         let mut plan = SecurityPlan::default();
-        // Earlier releases stored these, and the target refuses them.
+        // Earlier releases stored ACLs with invalid hosts, which the target rejects.
         let (invalid, valid): (Vec<_>, Vec<_>) =
             image.acls().iter().partition(|acl| acl.has_invalid_host());
         if !invalid.is_empty() {
@@ -121,7 +122,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// After the records, so that no client logs in early and no quota slows the restore.
+    /// Runs after the records are restored, so that no client logs in early and no quota slows the restore.
     pub(super) async fn create_users_and_quotas(&self, plan: &SecurityPlan) -> Result<(), Error> {
         let client = &self.target.client;
         for (entity, limits) in &plan.quotas {
@@ -130,7 +131,7 @@ impl Restore<'_> {
         if plan.users.is_empty() {
             return Ok(());
         }
-        // The records may have taken hours.
+        // The users are listed again, because restoring the records may have taken hours.
         let existing = client.users().await.map_err(Error::Target)?;
         let users: Vec<_> = plan
             .users
@@ -138,7 +139,7 @@ impl Restore<'_> {
             .filter(|user| !existing.contains_key(*user))
             .collect();
         for users in users.chunks(ITEMS_PER_REQUEST) {
-            // A request takes one credential of a user.
+            // A request may contain only one credential per user.
             for mechanism in ScramMechanism::ALL {
                 let credentials = users.iter().filter_map(|user| {
                     let stored = plan.image.credentials().scram(user, mechanism)?;

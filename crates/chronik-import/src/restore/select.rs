@@ -1,4 +1,4 @@
-//! Chooses the topics of a backup that an operator means.
+//! Resolves the operator's selection to topics of a backup.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +12,9 @@ use super::TargetState;
 use crate::observer::Observer;
 use crate::selection::Selection;
 
-/// Why there is no choice.
+/// Why a selection could not be resolved.
 pub(super) enum Unclear {
-    /// These topics have one name.
+    /// Several topics have the requested name.
     Ambiguous(Vec<CatalogTopic>),
     Failed(String),
 }
@@ -29,7 +29,7 @@ pub(super) fn is_named(topic: &CatalogTopic, name: &str) -> bool {
     topic.name == name || topic.id.to_string() == name
 }
 
-/// `state` says what the target has of a topic.
+/// Returns the selected topics. `state` returns how far a topic has been restored at the target.
 pub(super) fn topics(
     backup: &Backup,
     selection: &Selection,
@@ -70,7 +70,7 @@ pub(super) fn topics(
     }
 }
 
-/// The topics that exist and are backed up, and those that an earlier run has begun.
+/// Returns the topics that exist and are backed up, plus any topics that an earlier run has begun to restore.
 fn all<'a>(
     topics: Vec<&'a CatalogTopic>,
     backup: &Backup,
@@ -118,8 +118,8 @@ fn all<'a>(
     chosen
 }
 
-/// An id means that topic. A name means the topic that the target is restoring, or else with `--at` the one that
-/// existed then, or else the only one within the window.
+/// Resolves a topic id or name. A name selects the topic that the target is already restoring. Otherwise it selects the
+/// topic that existed at the time of `--at`, or else the only topic of that name in the restore window.
 fn named<'a>(
     backup: &'a Backup,
     name: &str,
@@ -141,7 +141,7 @@ fn named<'a>(
         (named.into_iter()).partition(|topic| topic.is_expired(backup.horizon));
     let existing = within.iter().find(|topic| topic.deleted.is_none());
     match (&within[..], existing.filter(|_| backup.at.is_some())) {
-        // The check of the window says why it cannot be restored.
+        // An expired topic is still returned, so that `check_window` can explain why it cannot be restored.
         ([], _) => (expired.into_iter().max_by_key(|topic| topic.deleted)).ok_or_else(|| {
             let restorable = topics
                 .iter()

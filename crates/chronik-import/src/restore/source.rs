@@ -1,4 +1,4 @@
-//! Finds the backup that an operator means in a store, and reads the manifests of many partitions side by side.
+//! Finds the selected backup in a store, and reads the manifests of many partitions concurrently.
 
 use std::sync::Arc;
 
@@ -16,15 +16,16 @@ use super::window::check_time;
 use crate::error::Error;
 use crate::observer::Observer;
 
-/// The requests for small objects, such as manifests, that are under way at a time.
+/// The number of concurrent requests for small objects, such as manifests.
 pub(super) const SMALL_READS_AT_ONCE: usize = 128;
 
 /// The value of an option that takes a time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment {
-    /// As it was understood.
+    /// The time that the value resolved to.
     pub time: Timestamp,
-    /// In milliseconds, if it was given as an age. A restore that is repeated with it takes the time of its first run.
+    /// The age in milliseconds, if the value was given as an age. A restore that is repeated with the same age uses the
+    /// time of its first run.
     pub age: Option<i64>,
 }
 
@@ -33,7 +34,7 @@ pub struct Moment {
 pub struct Source {
     /// The id of the cluster that was backed up.
     pub cluster: Option<String>,
-    /// By default the newest state.
+    /// The time whose state is read. Defaults to the newest state.
     pub at: Option<Moment>,
     /// See [`OnDamage`].
     pub on_damage: OnDamage,
@@ -56,10 +57,10 @@ impl Source {
         }))
     }
 
-    /// The named cluster, or else all of the store. Fails if there is none.
+    /// Returns the named cluster, or else all clusters in the store. Fails if there is none.
     pub(super) async fn clusters(&self, store: &Store) -> Result<Vec<ClusterId>, Error> {
         let named = self.cluster.as_deref().map(str::trim);
-        // Without a listing of the root, which another program's keys can make fail.
+        // A named cluster is looked up directly, because another program's keys can make a listing of the root fail.
         if let Some(id) = named.and_then(|id| id.parse().ok()).map(ClusterId::new)
             && Archive::new(store, id, Arc::default()).has_backup().await?
         {
@@ -88,7 +89,8 @@ impl Source {
         Err(Error::Failed(text))
     }
 
-    /// `own` is the target's cluster id. Its backup counts only if it is named, or is the only one.
+    /// Opens the single selected backup, and fails if there are several. `own` is the target's cluster id. The target's
+    /// own backup is used only if it is named, or is the only one.
     pub(super) async fn only(&self, store: &Store, own: Option<&str>) -> Result<Backup, Error> {
         let all = self.clusters(store).await?;
         let meant = (all.iter()).filter(|id| all.len() == 1 || Some(&*id.to_string()) != own);
@@ -103,7 +105,7 @@ impl Source {
     }
 }
 
-/// A line for each cluster.
+/// Formats one line per cluster, for an error message.
 async fn describe(store: &Store, clusters: Vec<ClusterId>, own: Option<&str>) -> String {
     let mut text = String::new();
     for id in clusters {
@@ -129,7 +131,8 @@ async fn describe(store: &Store, clusters: Vec<ClusterId>, own: Option<&str>) ->
     text
 }
 
-/// The names in the target's own backup, unless that is the one to be restored or cannot be read.
+/// The topic names in the target's own backup. Returns `None` if that backup is the one being restored, or cannot be
+/// read.
 pub(super) async fn own_topics(
     store: &Store,
     own: Option<&str>,
@@ -150,7 +153,8 @@ pub(super) fn partition_keys(topic: &CatalogTopic) -> impl Iterator<Item = Parti
     (0..topic.partitions).map(move |number| (id, PartitionId::new(number)))
 }
 
-/// The partitions have every record that was committed before this time; 0 if that was never so.
+/// The time before which the backup has every committed record of these partitions. 0 if the backup has never been
+/// complete.
 pub(super) fn covered<'a>(points: impl IntoIterator<Item = &'a PartitionPoint>) -> Timestamp {
     let known = points.into_iter().filter(|point| point.is_known);
     known
@@ -159,7 +163,8 @@ pub(super) fn covered<'a>(points: impl IntoIterator<Item = &'a PartitionPoint>) 
         .unwrap_or_default()
 }
 
-/// The result for each partition, in their order. Only a damaged object is an error of one partition.
+/// Runs the reads concurrently, and returns their results in order. A damaged object fails only its own read, and any
+/// other error fails the whole call.
 pub(super) async fn read_all<T, F: Future<Output = Result<T, ArchiveError>>>(
     reads: impl IntoIterator<Item = F, IntoIter: ExactSizeIterator>,
     observer: &dyn Observer,

@@ -1,7 +1,7 @@
-//! The store as a restore reads it: a slow read is sent again, and a missing object is confirmed.
+//! Wraps the store for a restore: a slow read is sent a second time, and a missing object is double-checked.
 //!
-//! One request that hangs would otherwise hold up its partition, or the plan, until it fails. And a directory whose
-//! volume is unmounted would look like a backup that has lost every object.
+//! Otherwise a single hanging request would block its partition, or the planning, until it fails. A directory whose
+//! volume is unmounted would also look like a backup that has lost every object.
 
 use std::io;
 use std::ops::Range;
@@ -17,14 +17,15 @@ use futures_util::future::{Either, select};
 use tokio::time::timeout;
 
 const PATIENCE_MIN: Duration = Duration::from_secs(2);
-/// So that a slow link does not get every request twice.
+/// A read is resent only after this multiple of the last latency, plus the minimum, so that a slow link does not get
+/// every request twice.
 const PATIENCE_FACTOR: u32 = 4;
 
 #[derive(Clone, Debug)]
 struct Careful {
     clock: Clock,
     store: Arc<dyn ObjectStore>,
-    /// How long the last response has taken.
+    /// The latency of the last response.
     last: Arc<Mutex<Duration>>,
 }
 

@@ -1,8 +1,9 @@
-//! Ends the transactions whose markers a restore lacks, with the outcomes that the chunks' footers give.
+//! Ends the transactions whose markers are missing from a restore, using the outcomes in the chunks' footers.
 //!
-//! Keeps: an aborted transaction never stays open across lost offsets that had its marker, so no later commit shows it.
-//! Absent: if fewer offsets are lost than transactions are open, a committed one may stay open. If its producer's next
-//! transaction aborts, its records are hidden too.
+//! Keeps: if the marker of an aborted transaction was among the lost offsets, the transaction does not stay open past
+//! them, so a later commit cannot make it visible. Absent: if fewer offsets are lost than transactions are open, a
+//! committed transaction may stay open. If its producer's next transaction then aborts, the committed records are
+//! hidden too.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -34,7 +35,8 @@ fn key(job: &Job<'_>) -> (String, PartitionId) {
 }
 
 impl Restore<'_> {
-    /// A manifest can end inside a transaction whose outcome was known. Its marker follows the last record.
+    /// Appends markers after the last record for the transactions that are still open. A manifest can end inside a
+    /// transaction whose outcome was already known.
     pub(super) async fn end_transactions(&self, topics: &Topics<'_>) -> Result<(), Error> {
         let jobs = jobs(topics);
         let target = &self.target;
@@ -76,7 +78,8 @@ impl Restore<'_> {
         }
     }
 
-    /// The markers for the first of these lost offsets, and their number. The target's log ends before them.
+    /// Builds markers for the open transactions at the start of `gap`, a range of lost offsets. Returns the markers and
+    /// their number. The target's log must end before the gap.
     pub(super) async fn markers_in_gap(
         &self,
         job: &Job<'_>,
@@ -87,7 +90,8 @@ impl Restore<'_> {
         let mut described = described.map_err(|error| Fault::of(Side::Target, &error))?;
         let producers = described.remove(&key(job)).unwrap_or_default();
         let mut open = self.outcomes(job, producers).await?;
-        // One that is aborted beyond the gap still gets its own marker, so it can do without.
+        // Not all markers may fit. A transaction that is aborted after the gap comes last, because it still gets its
+        // original marker.
         open.sort_by_key(|transaction| match transaction.aborted_at {
             Some(at) if at.get() <= gap.end => (0, at),
             None => (1, Offset::ZERO),
@@ -116,8 +120,8 @@ impl Restore<'_> {
         Ok(open)
     }
 
-    /// The chunk with a transaction's first record says whether it was aborted; a later one may be from a leader
-    /// whose log began after its last record.
+    /// Returns the offset of the transaction's abort marker, if it was aborted. Reads the chunk with its first record,
+    /// because a later chunk may come from a leader whose log began after the transaction's last record.
     async fn aborted_at(
         &self,
         job: &Job<'_>,

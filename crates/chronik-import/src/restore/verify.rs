@@ -1,6 +1,7 @@
 //! Reads and checks every byte that a restore would need: `chronik remote verify`.
 //!
-//! The cluster may go on writing and deleting, so damage counts only if its manifest is still there afterwards.
+//! The cluster may keep writing and deleting during the check, so damage is reported only if the affected manifest
+//! still exists afterwards.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -28,9 +29,10 @@ use crate::observer::Observer;
 use crate::throttle::Throttle;
 
 const PARTITIONS_AT_ONCE: usize = 32;
-/// With a rate, a read of about this size is under way for each second of it.
+/// Under a rate limit, there is one concurrent read for each this many bytes per second. It is the approximate size of
+/// a read.
 const READ_BYTES: u64 = 1 << 20;
-/// Without any progress in between.
+/// The number of consecutive failed reads after which the check gives up.
 const ATTEMPTS: u32 = 3;
 const RETRY_WAIT: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,39 +40,39 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// What to check.
 #[derive(Clone, Debug, Default)]
 pub struct VerifyOptions {
-    /// By default all clusters of the store.
+    /// The cluster to check. Defaults to all clusters in the store.
     pub cluster: Option<String>,
-    /// By default the newest state.
+    /// The time whose state is checked. Defaults to the newest state.
     pub at: Option<Moment>,
-    /// Names or ids; none stands for all topics. A name also means its deleted topics.
+    /// Topic names or ids. An empty set selects all topics. A name also selects the deleted topics of that name.
     pub names: BTreeSet<String>,
-    /// Bytes per second.
+    /// The rate limit in bytes per second.
     pub rate: Option<u64>,
 }
 
 /// A topic whose objects were all read.
 #[derive(Clone, Debug)]
 pub struct VerifiedTopic {
-    /// The cluster that had it.
+    /// The cluster that the topic was backed up from.
     pub cluster: ClusterId,
-    /// As the catalog has it.
+    /// The topic's entry in the catalog.
     pub topic: CatalogTopic,
-    /// Of its intact batches, in all generations.
+    /// The size of the intact batches in all generations.
     pub bytes: u64,
-    /// It has every record that was committed before this time; 0 if that was never so.
+    /// The backup has every record that was committed before this time. 0 if the backup has never been complete.
     pub covered: Timestamp,
-    /// Whether one of its objects is missing or corrupt.
+    /// Whether any of the topic's objects is missing or corrupt.
     pub is_damaged: bool,
 }
 
 /// The result of [`verify_backups`].
 #[derive(Clone, Debug, Default)]
 pub struct Verified {
-    /// By cluster and name.
+    /// The topics, sorted by cluster and name.
     pub topics: Vec<VerifiedTopic>,
-    /// An object is there once for each range that is lost with it.
+    /// The damaged objects. An object is listed once for each offset range that is lost with it.
     pub damaged: Vec<DamagedObject>,
-    /// Why something could not be checked.
+    /// The errors that prevented parts of the check.
     pub errors: Vec<String>,
 }
 
@@ -85,7 +87,7 @@ struct Verifier<'a> {
     unmatched: RefCell<BTreeSet<String>>,
 }
 
-/// Fails if the store has no such cluster or topic.
+/// Verifies the selected backups. Fails if the store lacks the named cluster or topic.
 pub async fn verify_backups(
     store: &Store,
     options: &VerifyOptions,
@@ -219,7 +221,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// What is not damaged, but would not come back either.
+    /// Reports data that a restore would lack although no object is damaged.
     fn warn_of_gaps(
         &self,
         backup: &Backup,
@@ -265,7 +267,8 @@ impl Verifier<'_> {
         }
     }
 
-    /// The offsets that a restore of all topics, or of the newest alone, reads; and the users and ACLs.
+    /// Checks the users, the ACLs and the group offsets. Reads the offsets that a restore of all topics would use, and
+    /// those for a restore of only the most recently backed-up topic.
     async fn check_groups(
         &self,
         backup: &Backup,

@@ -1,4 +1,5 @@
-//! Refuses what has left the restore window, which moves on while the backed-up cluster runs.
+//! Rejects times and topics that have left the restore window. The window keeps advancing while the backed-up cluster
+//! runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,8 @@ pub(super) fn check_time(at: Option<Timestamp>, horizon: Timestamp) -> Result<()
 }
 
 impl Restore<'_> {
-    /// Reads the horizon again: manifests that were chosen before a sweep began are the right ones.
+    /// Fails if the requested time or one of the topics has left the restore window. Reads the horizon again, because
+    /// the chosen manifests are only known to be right if no sweep began before they were read.
     pub(super) async fn check_window(&self, topics: &[CatalogTopic]) -> Result<(), Error> {
         let horizon = self.backup.archive.horizon().await?;
         check_time(self.backup.at, horizon)?;
@@ -38,7 +40,9 @@ impl Restore<'_> {
         }
     }
 
-    /// After a failure or damage, which a sweep may have caused. Such a topic must not pass as restored.
+    /// After a failure or damage, checks whether the backup has meanwhile left the restore window, in which case a
+    /// sweep may be the cause. Marks the topics with missing objects as failed then, so that they do not count as
+    /// restored.
     pub(super) async fn fail_if_overtaken(
         &self,
         plan: &[&PlannedTopic],

@@ -1,8 +1,8 @@
 //! Compares one partition on both sides.
 //!
-//! A compacted partition is compared by each key's last committed value, because the two sides compact at
-//! different times. The first pass compares the records that both have, and notes the keys whose last record
-//! only one has. Only for those does a second pass find each side's last value.
+//! A compacted partition is compared by each key's last committed value, because the two sides compact at different
+//! times. The first pass compares the records that both sides have, and collects the keys whose last record exists on
+//! only one side. A second pass finds each side's last value for those keys.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use crate::endpoint::Endpoint;
 use crate::reader::{Batch, ReadError, Reader};
 use crate::route::{Bounds, Partition};
 
-/// Bytes of a key in a message.
+/// The maximum number of bytes of a key that a message shows.
 const KEY_SHOWN_MAX: usize = 80;
 
 /// The offset of the first difference, and what differs.
@@ -25,7 +25,7 @@ pub(super) type Found = Option<(i64, String)>;
 struct LastRecord {
     offset: i64,
     has_value: bool,
-    /// As much as a message shows.
+    /// The key, truncated to `KEY_SHOWN_MAX`.
     key: Vec<u8>,
 }
 
@@ -41,13 +41,13 @@ pub(super) struct Comparison<'a> {
     pub(super) target: Log<'a>,
     /// The offsets that both sides hold.
     pub(super) range: Range<i64>,
-    /// The offsets below it are equal, so that a restart need not read them again.
+    /// All records below this offset were found equal, so a restart need not read them again.
     pub(super) equal_below: &'a mut i64,
     pub(super) records: &'a mut u64,
 }
 
 impl Comparison<'_> {
-    /// Compares every record, also markers and aborted records.
+    /// Compares every record, including markers and aborted records.
     pub(super) async fn by_offset(self) -> Result<Found, ReadError> {
         let range = self.range.start.max(*self.equal_below)..self.range.end;
         let reader = |side| Reader::new(side, self.partition, ReadUncommitted, range.clone());
@@ -129,7 +129,7 @@ impl Comparison<'_> {
         let differences = keys.iter().filter_map(|key| {
             let original = source.get(key);
             let copy = target.get(key);
-            // A later record, which the other side cannot have, may have replaced the value.
+            // A record beyond the compared range, which the other side cannot have, may have replaced the value.
             if (original.into_iter().chain(copy)).any(|last| last.offset >= self.range.end) {
                 return None;
             }
@@ -151,7 +151,8 @@ impl Comparison<'_> {
         }))
     }
 
-    /// Each key's last record up to a side's present end, and where that side's last gap ends.
+    /// Returns each key's last record up to the side's current last stable offset, and the end of that side's last
+    /// compaction gap.
     async fn last_records(
         &self,
         side: &Endpoint,
@@ -175,7 +176,7 @@ impl Comparison<'_> {
     }
 }
 
-/// Stands for a key, so that long keys take no more memory.
+/// Hashes a key, so that long keys take no extra memory.
 fn digest(key: &[u8]) -> u128 {
     let half = |seed: u8| {
         let mut hasher = DefaultHasher::new();

@@ -32,7 +32,7 @@ impl<'a> Input<'a> {
         i32::try_from(value).map_err(|_| Fault::new(format!("{value} is out of range for an int")))
     }
 
-    /// The position of a union's branch or an enum's symbol, of which there are `count`.
+    /// Reads the index of a union's branch or an enum's symbol, which must be below `count`.
     pub(super) fn index(&mut self, count: usize, what: &str) -> Result<usize, Fault> {
         let value = self.long()?;
         let index = usize::try_from(value).ok().filter(|index| *index < count);
@@ -100,7 +100,7 @@ pub(super) fn begin_block(out: &mut Vec<u8>, count: usize) {
     }
 }
 
-/// What is wrong with a value. Its path grows as the error is returned through the enclosing values.
+/// An error in a value. Its path grows as the error is returned through the enclosing values.
 pub(super) struct Fault(Box<Located>);
 
 struct Located {

@@ -1,4 +1,4 @@
-//! The column types of Avro's types.
+//! Maps Avro types to column types.
 
 use super::model::{Id, Kind, Logical, Temporal, Type, Types};
 use crate::columns::Walk;

@@ -1,8 +1,8 @@
-//! Whether a reader's schema can read a writer's data, with the verdicts and the names of the rules
-//! of Java's `SchemaCompatibility`. Like that class, this ignores logical types.
+//! Checks whether a reader's schema can read a writer's data. The results and the rule names match Java's
+//! `SchemaCompatibility`. Like that class, this ignores logical types.
 //!
-//! Where a union has a branch for the writer's type that fails, the finding is the cause within that
-//! branch; Java says only that a branch is missing.
+//! If a union has a branch for the writer's type but that branch is incompatible, the finding names the cause within
+//! the branch. Java reports only a missing branch.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -12,7 +12,7 @@ use super::union;
 use crate::{Budget, Incompatibility, Invalid};
 
 const FINDINGS_MAX: usize = 100;
-/// Recursive types and references lead deeper than one text can nest.
+/// The depth limit of a comparison. Recursive types and references can lead deeper than a single schema text can nest.
 const PAIRS_DEPTH_MAX: usize = 400;
 
 pub(super) fn check(
@@ -37,11 +37,12 @@ pub(super) fn check(
 struct Checker<'a> {
     readers: &'a Types,
     writers: &'a Types,
-    /// By the reader's and the writer's type. A pair that is being compared counts as compatible.
+    /// The result for each pair of reader's and writer's type. A pair that is still being compared counts as
+    /// compatible.
     verdicts: BTreeMap<(Id, Id), bool>,
     /// The incompatible pairs of `verdicts`, in order. Their causes are in `findings`.
     failures: Vec<(Id, Id)>,
-    /// The branches of the reader's unions by each name that they match.
+    /// For each union of the reader, its branches indexed by the names that they match.
     branches_by_name: BTreeMap<Id, BTreeMap<Key<'a>, Vec<Id>>>,
     path: Vec<Step<'a>>,
     depth: usize,
@@ -77,7 +78,8 @@ impl<'a> Checker<'a> {
                  types deep"
             )));
         }
-        // Only named types can recur. Fields that share another type each get their own finding.
+        // Only named types can be recursive, so only they are cached. Fields that share an unnamed type each get their
+        // own finding.
         let is_remembered =
             self.readers[reader].named.is_some() && self.writers[writer].named.is_some();
         if is_remembered {
@@ -159,7 +161,8 @@ impl<'a> Checker<'a> {
         Ok(false)
     }
 
-    /// The branches whose kind and name suit the writer's type; the one with its full name is last.
+    /// Returns the branches whose kind and name suit the writer's type. A branch with the writer's full name comes
+    /// last.
     fn candidates(
         &mut self,
         id: Id,
@@ -305,7 +308,7 @@ impl<'a> Checker<'a> {
         })
     }
 
-    /// Returns the verdict, which is `false`.
+    /// Records a finding and returns `false`, which the caller uses as its result.
     fn report(&mut self, rule: &'static str, message: impl FnOnce() -> String) -> bool {
         if self.findings.len() < FINDINGS_MAX {
             let steps = self.path.iter().map(|step| match step {
@@ -347,7 +350,7 @@ fn keys(branch: &Type) -> Vec<Key<'_>> {
     keys.chain([Key::Simple(named.name.simple())]).collect()
 }
 
-/// In Java, an alias without a namespace never matches if its type has one.
+/// Whether the alias can match. In Java, an alias without a namespace never matches if its type has a namespace.
 fn is_effective(named: &Named, alias: &Name) -> bool {
     alias.namespace().is_some() || named.name.namespace().is_none()
 }

@@ -1,6 +1,7 @@
-//! Reads a payload, to validate it or to write it as JSON. Both take the same walk.
+//! Reads a payload, to validate it or to write it as JSON. Both use the same traversal.
 //!
-//! A null or an empty record takes no bytes, so the count of values is limited by the payload's size.
+//! A null or an empty record takes no bytes, so the number of values needs an explicit limit, which grows with the
+//! payload's size.
 
 use indexmap::IndexSet;
 
@@ -13,7 +14,8 @@ use crate::json::Json;
 use crate::limits::decoded_bytes_max;
 use crate::{Budget, Invalid};
 
-/// Levels of JSON in a decoded value. A caller can put it in an envelope and still parse it.
+/// The maximum JSON nesting of a decoded value. It is low enough that a caller can wrap the value in an envelope and
+/// still parse it.
 const NESTING_MAX: usize = 100;
 const VALUES_BASE: usize = 2048;
 const VALUES_PER_BYTE: usize = 16;
@@ -37,14 +39,14 @@ struct Reader<'a> {
     types: &'a Types,
     input: Input<'a>,
     values_left: usize,
-    /// Absent in validation, which then allocates only for an error or a decimal beyond 128 bits.
+    /// `None` during validation, which therefore allocates only for an error or for a decimal beyond 128 bits.
     output: Option<Output>,
 }
 
 struct Output {
     json: String,
     bytes_max: usize,
-    /// For choosing the branches of unions.
+    /// Limits the work of choosing the branches of unions.
     budget: Budget,
 }
 
@@ -74,7 +76,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// `depth` counts the enclosing levels of JSON.
+    /// Reads one value. `depth` counts the enclosing levels of JSON.
     fn value(&mut self, id: Id, depth: usize) -> Result<(), Fault> {
         self.enter(depth)?;
         let types = self.types;
@@ -202,7 +204,8 @@ impl<'a> Reader<'a> {
             }
         };
         if let Some(output) = &mut self.output {
-            // A wrapped value is always right, so it also serves when the budget has ended.
+            // Wrapping a value in its branch's name is always correct, so it is also the fallback when the budget is
+            // exhausted.
             let choice = union::choose(types, branches, &shape, &mut output.budget);
             if choice.ok().flatten() != Some(Choice::Bare(index)) {
                 let name = Json::String(types[id].full_name().to_owned());
@@ -213,7 +216,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Returns what [`Self::emit`] does.
+    /// Reads a scalar, and returns the result of [`Self::emit`].
     fn scalar(&mut self, of: &'a Type) -> Result<Json, Fault> {
         let input = &mut self.input;
         let value = match &of.kind {
@@ -232,7 +235,7 @@ impl<'a> Reader<'a> {
                 let symbols = &enumeration.symbols;
                 Scalar::Text(&symbols[input.index(symbols.len(), "symbols of the enum")?])
             }
-            // The callers read the types that hold others.
+            // The callers handle the container types, so only null gets here.
             Kind::Null | Kind::Array(_) | Kind::Map(_) | Kind::Union(_) | Kind::Record(_) => {
                 Scalar::Null
             }
@@ -240,8 +243,8 @@ impl<'a> Reader<'a> {
         self.emit(of, value)
     }
 
-    /// Writes the value and returns it; validation checks it and returns null. A value that breaks
-    /// only its logical type is still shown, because the user needs to see it.
+    /// When decoding, writes the value and returns it. When validating, checks the value and returns null. Decoding
+    /// still shows a value that violates only its logical type, because the user needs to see it.
     fn emit(&mut self, of: &Type, value: Scalar<'_>) -> Result<Json, Fault> {
         let Some(output) = &mut self.output else {
             return scalar::check(of, value).map(|()| Json::Null);

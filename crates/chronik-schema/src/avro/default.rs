@@ -7,7 +7,8 @@ use super::{binary, union};
 use crate::json::Json;
 use crate::{Budget, DEPTH_MAX, Invalid};
 
-/// The default as Java keeps it: a float or double can be written as a string.
+/// Converts a default to the form that Java keeps, where a float or double that is written as a string becomes a
+/// number.
 pub(super) fn read(kind: &Kind, json: &Json) -> Json {
     match (kind, json.as_str().and_then(java_double)) {
         (Kind::Float | Kind::Double, Some(value)) => java_json::floating(value),
@@ -55,7 +56,7 @@ pub(super) fn check_fields(types: &Types, id: Id, budget: &mut Budget) -> Result
     Ok(())
 }
 
-/// Like Java, this takes any string for an enum or a fixed type.
+/// Whether the default is a value of the type. Like Java, this accepts any string for an enum or a fixed type.
 fn fits(
     types: &Types,
     id: Id,
@@ -97,7 +98,8 @@ fn fits(
     first_refusal.unwrap_or(Ok(true))
 }
 
-/// The cost of one value apart from the values in it. A record looks up each of its fields.
+/// The budget cost of one value, without the values nested in it. A record costs more, because each of its fields is
+/// looked up.
 fn steps(kind: &Kind, json: &Json) -> usize {
     match (kind, json) {
         (Kind::Record(record), Json::Object(_)) => {
@@ -115,8 +117,8 @@ fn member<'a>(record: &'a Json, name: &str, field: &'a Field) -> Option<&'a Json
     record.get(name).or(field.default.as_ref())
 }
 
-/// Appends the default in Avro's binary encoding. Fails if it is no value of the type, if it
-/// contains itself, or if the budget ends.
+/// Appends the default in Avro's binary encoding. Fails if it is not a value of the type, if it contains itself, or if
+/// the budget is exhausted.
 pub(super) fn write(
     types: &Types,
     (id, json): (Id, &Json),
@@ -185,8 +187,8 @@ pub(super) fn write(
     Some(())
 }
 
-/// The default in a normalised schema. Confluent's server reads it as a value of a union's first
-/// branch, and drops a number or a string that is none.
+/// Returns the default as it appears in a normalised schema. Confluent's server reads a union's default as a value of
+/// the first branch, and drops a number or a string that does not fit the type.
 pub(super) fn normalize(types: &Types, id: Id, json: &Json) -> Option<Json> {
     let inner = |id: Option<Id>, json: &Json| {
         let normalized = id.and_then(|id| normalize(types, id, json));

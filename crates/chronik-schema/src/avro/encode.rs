@@ -28,7 +28,7 @@ pub(super) fn encode(types: &Types, root: Id, json: &Json) -> Result<Vec<u8>, In
 struct Writer<'a> {
     types: &'a Types,
     out: Vec<u8>,
-    /// For what can be larger than the JSON: defaults, padding, and the choice of branches.
+    /// Limits the output and work that can exceed the size of the JSON: defaults, padding, and the choice of branches.
     budget: Budget,
 }
 

@@ -6,7 +6,7 @@ use std::mem::discriminant;
 use super::model::{Field, Id, Kind, Type, Types};
 use crate::{Budget, Invalid};
 
-/// Docs, aliases and the defaults of enums, in which two definitions of a name may differ.
+/// Whether to compare docs, aliases and enum defaults. Two definitions of the same name may differ in these.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Annotations {
     Compared,
@@ -39,7 +39,7 @@ pub(super) fn are_equal(
     Ok(true)
 }
 
-/// Adds the pairs of inner types to `pending`.
+/// Compares the outer structure of two types, and adds the pairs of inner types to `pending`.
 fn have_equal_structure(left: &Kind, right: &Kind, pending: &mut Vec<(Id, Id)>) -> bool {
     match (left, right) {
         (Kind::Array(left), Kind::Array(right)) | (Kind::Map(left), Kind::Map(right)) => {

@@ -22,7 +22,7 @@ fn blank_comments(text: &str) -> String {
             [b'/', b'/', ..] => Some(rest.find(['\n', '\r']).unwrap_or(rest.len())),
             [b'/', b'*', ..] => match rest[2..].find("*/") {
                 Some(position) => Some(position + 4),
-                // The parser reports the comment that never ends.
+                // An unterminated comment is left for the parser to report.
                 None => return out + rest,
             },
             _ => None,
@@ -68,7 +68,8 @@ pub(super) fn floating<T: LowerExp + std::fmt::Display>(value: T) -> Json {
     };
     Json::Number(match exponent.parse() {
         Ok(-3..=6) => with_point(&value.to_string()),
-        // Java writes at least two digits, and chooses the closest two.
+        // For the smallest double, Java writes 4.9E-324 instead of 5E-324, because it prints at least two digits and
+        // picks the closest two.
         Ok(-324) => format!("{}E-324", digits.replace('5', "4.9")),
         _ => format!("{}E{exponent}", with_point(digits)),
     })
@@ -100,7 +101,8 @@ pub(super) fn write(out: &mut String, json: &Json) {
     }
 }
 
-/// Differs from serde_json in the case of hexadecimal digits, which changes a GUID.
+/// Writes a JSON string. Unlike serde_json, this escapes with upper-case hexadecimal digits, which matters because a
+/// schema's GUID depends on its exact text.
 pub(super) fn write_string(out: &mut String, text: &str) {
     out.push('"');
     for c in text.chars() {

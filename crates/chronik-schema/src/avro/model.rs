@@ -26,7 +26,7 @@ impl Index<Id> for Types {
 
 pub(super) struct Type {
     pub kind: Kind,
-    /// Present exactly for records, enums and fixed types.
+    /// Present for records, enums and fixed types, and for no others.
     pub named: Option<Box<Named>>,
     /// Absent if `logicalType` is unknown or does not suit the kind.
     pub logical: Option<Logical>,
@@ -128,7 +128,7 @@ pub(super) struct Named {
 pub(super) struct Name(String);
 
 impl Name {
-    /// `namespace` applies only if `name` has no dot.
+    /// Builds a full name. `namespace` applies only if `name` has no dot.
     pub(super) fn new(name: &str, namespace: Option<&str>) -> Self {
         match name.rsplit_once('.').or_else(|| Some((namespace?, name))) {
             None => Self(name.to_owned()),
@@ -168,7 +168,7 @@ pub(super) struct Field {
 
 pub(super) struct Enum {
     pub symbols: IndexSet<String>,
-    /// One of the symbols.
+    /// The default symbol, which is one of `symbols`.
     pub default: Option<String>,
 }
 

@@ -1,7 +1,7 @@
 //! Reads the texts of a schema and its references into [`Types`].
 //!
-//! A name can be used before its definition in the same text, and can be defined again in the same
-//! way. A bad name or default is only noted, because stored schemas have them.
+//! A name can be used before its definition in the same text, and can be defined again if both definitions are equal.
+//! An invalid name or default is recorded without failing, because stored schemas contain them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -32,18 +32,18 @@ const TYPE_KEYS: &[&str] = &[
 ];
 const FIELD_KEYS: &[&str] = &["aliases", "default", "doc", "name", "order", "type"];
 
-/// Reading a payload compares names, and must not cost more for a schema with huge ones.
+/// Names are limited because reading a payload compares them, so huge names would make it expensive.
 const NAME_BYTES_MAX: usize = 4096;
 /// The largest array in Java.
 const FIXED_BYTES_MAX: usize = i32::MAX as usize - 8;
 
 pub(super) struct Parser {
-    /// Begins with [`Kind::PRIMITIVES`].
+    /// The types so far. The list begins with [`Kind::PRIMITIVES`].
     types: Types,
     defined: BTreeMap<String, Id>,
     /// The full names that the current text uses before they are defined.
     forward: IndexMap<String, Forward>,
-    /// The first and a later definition of a name.
+    /// For each redefined name, its first definition and the later one.
     repeated: Vec<(Id, Id)>,
     /// The field that is being read, as the beginning of an error message.
     location: String,
@@ -73,7 +73,7 @@ struct Forward {
     location: String,
 }
 
-/// What surrounds a type in the text.
+/// The enclosing namespace and the nesting depth of a type in the text.
 #[derive(Clone, Copy, Default)]
 struct Scope<'a> {
     namespace: Option<&'a str>,
@@ -105,7 +105,7 @@ impl Parser {
         Ok(root)
     }
 
-    /// Also returns the first bad name or default of the last text.
+    /// Returns the types, and the first invalid name or default in the last text.
     pub(super) fn finish(mut self) -> (Types, Option<Invalid>) {
         self.types.0.shrink_to_fit();
         (self.types, self.flaw)
@@ -133,7 +133,8 @@ impl Parser {
             let target = match self.defined.get(&name) {
                 Some(target) => target,
                 None => {
-                    // Java 1.11 also found an enclosing record that has no namespace.
+                    // Java Avro 1.11 also resolved the name to an enclosing record without a namespace, so that is
+                    // accepted and recorded as a flaw.
                     let target = self.defined.get(&written).ok_or_else(undefined)?;
                     self.flaw.get_or_insert_with(undefined);
                     target
@@ -372,7 +373,8 @@ impl Parser {
         Id(self.types.0.len() - 1)
     }
 
-    /// A long namespace is written once, but is part of every name within it.
+    /// Checks a full name's length, and charges it to the budget. A long namespace is written only once, but is copied
+    /// into every name within it.
     fn charge_name(&mut self, full: &str) -> Result<(), Invalid> {
         if full.len() > NAME_BYTES_MAX {
             return Err(self.invalid(format!(

@@ -10,12 +10,12 @@ use crate::{DEPTH_MAX, Invalid};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
     AsWritten,
-    /// As Confluent's server normalises: properties, aliases and the keys of defaults are sorted,
-    /// `error` is `record`, and a type without a namespace takes the enclosing one.
+    /// Normalised as by Confluent's server: properties, aliases and the keys of defaults are sorted, `error` becomes
+    /// `record`, and a type without a namespace inherits the enclosing one.
     Normalized,
 }
 
-/// A named type is defined where it is first used, unless it is one of `imported`.
+/// Prints a schema. A named type is defined where it is first used, unless it is in `imported`.
 pub(super) fn print(
     types: &Types,
     root: Id,
@@ -28,7 +28,7 @@ pub(super) fn print(
         is_normalizing: style == Style::Normalized,
     };
     let json = printer.any_type(root, None, 0)?;
-    // Definitions move into their first use, and the result must be readable again.
+    // Inlining definitions at their first use can deepen the nesting, and the result must still be parseable.
     if nesting(&json) > json::NESTING_MAX {
         return Err(too_deep());
     }
@@ -99,7 +99,7 @@ impl<'a> Printer<'a> {
         Ok(Json::Object(object))
     }
 
-    /// Returns the namespace of the types within.
+    /// Writes a type's name, namespace and doc. Returns the namespace for its nested types.
     fn name(
         &self,
         object: &mut Properties,
@@ -127,7 +127,7 @@ impl<'a> Printer<'a> {
             None => &[],
         };
         for key in leading {
-            // The key keeps this position when its value is set.
+            // The placeholder reserves the key's position, and the real value is set below.
             put(object, key, Json::Null);
         }
         self.properties(object, &printed.properties);
@@ -179,7 +179,8 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// The shortest spelling of a name within a namespace that cannot be taken for a keyword.
+/// Returns the shortest spelling of a name within a namespace, avoiding a spelling that could be mistaken for a
+/// keyword.
 fn relative<'a>(name: &'a Name, namespace: Option<&str>) -> &'a str {
     let simple = name.simple();
     let is_keyword = Kind::primitive(simple).is_some()

@@ -1,4 +1,4 @@
-//! The values that hold no other values, with their logical types, as JSON and back.
+//! Converts scalar values, including their logical types, to and from JSON.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -27,13 +27,13 @@ pub(super) enum Scalar<'a> {
 /// How well a JSON value suits a type. A union prefers an exact fit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fit {
-    /// The value has the form in which the type is decoded.
+    /// The value has the same form that decoding the type produces.
     Exact,
     /// The value is converted, or rounded to a float.
     Loose,
 }
 
-/// Checks what the logical type demands beyond its underlying type.
+/// Checks the constraints that the logical type adds to its underlying type.
 pub(super) fn check(of: &Type, value: Scalar<'_>) -> Result<(), Fault> {
     match (of.logical, value) {
         (Some(Logical::Decimal { precision, .. }), Scalar::Bytes(bytes))
@@ -115,7 +115,7 @@ fn format_uuid(bytes: [u8; 16]) -> String {
     text
 }
 
-/// Hyphens are optional, because some serializers write none.
+/// Parses a UUID. Hyphens are optional, because some serializers omit them.
 fn parse_uuid(text: &str) -> Option<[u8; 16]> {
     let (mut value, mut count) = (0_u128, 0_usize);
     for c in text.chars().filter(|c| *c != '-') {

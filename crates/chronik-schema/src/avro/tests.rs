@@ -1,4 +1,4 @@
-//! What the tests of Avro share. Their JSON has `'` in place of `"`.
+//! Helpers for the Avro tests. The JSON in these tests uses `'` in place of `"`.
 
 mod compatibility;
 mod payloads;
@@ -31,7 +31,7 @@ fn record(name: &str, fields: &str) -> String {
     format!("{{'type':'record','name':'{name}','fields':[{fields}]}}")
 }
 
-/// A record `R` whose only field `a` has this type, and what follows it.
+/// Returns a record `R` with the single field `a`. `rest` is the field's type, optionally followed by more attributes.
 fn field(rest: &str) -> String {
     record("R", &format!("{{'name':'a','type':{rest}}}"))
 }

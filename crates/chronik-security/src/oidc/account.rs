@@ -12,7 +12,7 @@ use crate::sessions::UserInfoParts;
 
 const NAME_BYTES_MAX: usize = 512;
 const FALLBACK_GROUPS_CLAIMS: [&str; 2] = ["cognito:groups", "urn:zitadel:iam:org:project:roles"];
-/// The claims that name a token's client: of OpenID Connect, RFC 9068, Okta and Entra ID.
+/// The claims that name a token's client in OpenID Connect, RFC 9068, Okta and Entra ID, in this order.
 const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "cid", "appid"];
 
 /// Whether a token that a listener has accepted was issued to `chronik login` or to the console.
@@ -41,7 +41,8 @@ fn groups_claim<'a>(config: &'a OidcConfig, claims: &Value) -> Option<&'a str> {
     names.find(|name| groups::has_claim(claims, name))
 }
 
-/// `Oidc:NAME` with its groups. A scope can leave out their claim, which must not escape a DENY.
+/// Returns the principal `Oidc:NAME` with its groups. A missing groups claim gives `Groups::Unknown`, so that a scope
+/// that omits the claim cannot evade a DENY.
 pub fn principal(config: &OidcConfig, claims: &Value) -> Result<Principal, TokenError> {
     let name = claims[&config.name_claim].as_str();
     let name = name.filter(|name| !name.trim().is_empty() && name.len() <= NAME_BYTES_MAX);
@@ -52,13 +53,13 @@ pub fn principal(config: &OidcConfig, claims: &Value) -> Result<Principal, Token
     }
     let groups = match groups_claim(config, claims) {
         Some(claim) => groups::read(claims, claim)?,
-        // A link in place of the groups is refused.
+        // A token that has a link to its groups instead of the groups is rejected.
         None => groups::read(claims, &config.groups_claim).map(|_| Groups::Unknown)?,
     };
     Ok(Principal::oidc(name).with_groups(groups))
 }
 
-/// For the console's pages only: users may be able to choose it.
+/// The name to show in the console. It must not be used for anything else, because users may be able to choose it.
 pub(super) fn display_name(claims: &Value) -> String {
     let mut names = ["name", "preferred_username", "email", "sub"]
         .into_iter()
@@ -70,7 +71,7 @@ pub(super) fn display_name(claims: &Value) -> String {
     )
 }
 
-/// What a response of UserInfo has. For a disabled account, Authelia's has neither part.
+/// Returns which parts a UserInfo response contains. For a disabled account, Authelia's response has neither part.
 pub(super) fn parts(config: &OidcConfig, info: &Value) -> UserInfoParts {
     let mut names = ["name", "preferred_username", "email", "username"].into_iter();
     UserInfoParts {
@@ -85,8 +86,8 @@ pub(super) fn remove_groups(config: &OidcConfig, claims: &mut Value) {
     }
 }
 
-/// Adds the groups of a signed ID token to claims whose own groups are from UserInfo. A group that only one of the two names
-/// must not escape its DENY.
+/// Adds the groups of a signed ID token to claims whose own groups are from UserInfo. A group's DENY must apply even if
+/// only one of the two sources names the group.
 pub(super) fn add_signed_groups(
     config: &OidcConfig,
     claims: &mut Value,
@@ -98,7 +99,7 @@ pub(super) fn add_signed_groups(
     let signed = match groups::read(signed, signed_claim) {
         Ok(groups) => groups,
         Err(TokenError::TooManyGroups) => return Err(TokenError::TooManyGroups),
-        // A link or another form names no group.
+        // A link or a claim in an unsupported format has no groups to add.
         Err(_) => return Ok(()),
     };
     let claim = groups_claim(config, claims).unwrap_or(signed_claim);
@@ -107,12 +108,13 @@ pub(super) fn add_signed_groups(
     let names: BTreeSet<_> = all
         .filter_map(|group| group.strip_prefix(Groups::PREFIX))
         .collect();
-    // The whole path as one name goes before a nested claim.
+    // A top-level claim whose name is the whole path takes precedence over a nested claim.
     claims[claim] = names.into_iter().collect();
     Ok(())
 }
 
-/// Whether UserInfo names every group of the ID token, so that a group that it later lacks was taken away.
+/// Whether UserInfo names every group of the ID token. If so, a group that is later missing from UserInfo has been
+/// removed.
 pub(super) fn has_all_groups(config: &OidcConfig, info: &Value, signed: &Value) -> bool {
     let read = |claims| groups::read(claims, groups_claim(config, claims)?).ok();
     let (known, signed) = (
@@ -125,7 +127,8 @@ pub(super) fn has_all_groups(config: &OidcConfig, info: &Value, signed: &Value) 
         .all(|group| known.principals().contains(group))
 }
 
-/// A session keeps its name, and may gain groups. The error says what it would lose.
+/// Checks a refreshed principal: it must keep its name and groups, and may gain groups. The error says what it has
+/// lost.
 pub(super) fn check_successor(before: &Principal, after: &Principal) -> Result<(), String> {
     if before != after {
         return Err(format!("the account is now {after}"));

@@ -1,4 +1,4 @@
-//! One run of the authorization code flow, of which no node keeps anything.
+//! One run of the authorization code flow. No node stores any state for it.
 //!
 //! The browser's tab keeps a random secret. The `state`, the `nonce` and PKCE's verifier are digests of it, so any
 //! node can finish the login, and only for that tab.
@@ -9,7 +9,7 @@ use chronik_http::oidc::{excerpt, is_same_issuer};
 
 use crate::sessions::digest;
 
-/// It has no `Debug`, because of the verifier.
+/// The values derived from a login's secret. The type does not implement `Debug`, because the verifier is secret.
 pub(super) struct Attempt {
     pub(super) state: String,
     pub(super) nonce: String,
@@ -26,12 +26,12 @@ impl Attempt {
         }
     }
 
-    /// PKCE's method S256.
+    /// The code challenge for PKCE's method S256.
     pub(super) fn challenge(&self) -> String {
         digest_text(&self.verifier)
     }
 
-    /// The code in the query with which the provider has sent the browser back.
+    /// Extracts the authorization code from the query of the provider's redirect.
     pub(super) fn code(&self, query: &str, issuer: &str) -> Result<String, String> {
         let pairs = form_urlencoded::parse(query.trim_start_matches('?').as_bytes());
         let get = |name: &str| {
@@ -40,13 +40,13 @@ impl Attempt {
                 .find(|(key, _)| key == name)
                 .map(|(_, value)| value)
         };
-        // Checked first, so that a link cannot put its own text on the login page.
+        // The state is checked first, so that a crafted link cannot put its own text on the login page.
         if get("state").is_none_or(|state| state != self.state) {
             return Err(
                 "the state is not that of the login that this browser tab began".to_owned(),
             );
         }
-        // RFC 9207
+        // Checks the issuer as RFC 9207 specifies.
         if get("iss").is_some_and(|named| !is_same_issuer(&named, issuer)) {
             return Err(
                 "the response comes from another issuer than chronik.oidc.issuer".to_owned(),

@@ -1,6 +1,7 @@
-//! The findings of `chronik security check` about single sign-on: what cannot work, and how a person escapes a DENY.
+//! The findings of `chronik security check` about single sign-on: settings that cannot work, and ways in which a person
+//! can evade a DENY.
 //!
-//! Absent: a refusal that a provider shows only as a page with the status 200, or only after a login.
+//! Absent: detecting errors that a provider shows only on a page with status 200, or only after a login.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,7 @@ const CHANGEABLE_CLAIMS: [&str; 5] = ["preferred_username", "email", "name", "ni
 pub type Finding = (&'static str, String);
 
 impl Oidc {
-    /// Why no login can succeed, or else the provider.
+    /// Tests the provider and returns it, or returns the reason why no login can succeed.
     pub async fn probe(&self) -> Result<Provider, String> {
         let tried = tokio::time::timeout(REQUEST_MAX, Box::pin(self.try_provider())).await;
         tried.map_err(|_| format!("the provider has not responded within {REQUEST_MAX:?}"))?
@@ -48,7 +49,7 @@ impl Oidc {
                 "Google has no preferred_username; set chronik.oidc.name.claim=email".to_owned(),
             );
         }
-        // Redeeming a code that does not exist tries the client's secret.
+        // Redeeming a nonexistent code tests the client secret.
         let secret = self.new_secret("http://localhost/");
         if let Err(OidcError::Unavailable(why)) =
             self.redeem(&provider, &random_secret(), &secret).await
@@ -59,7 +60,7 @@ impl Oidc {
         let url = self
             .login_url(&provider, &secret, false)
             .map_err(|error| error.to_string())?;
-        // Only browsers need to reach that page.
+        // A timeout is ignored, because only browsers need to reach the login page.
         if !self.config.console_url.is_empty()
             && let Ok(Some(error)) =
                 tokio::time::timeout(REQUEST_MAX / 3, provider.refusal_of_login(&url)).await
@@ -73,7 +74,8 @@ impl Oidc {
         Ok(provider)
     }
 
-    /// Authentik also blames the client for a redirect URI that was only guessed.
+    /// Tests the client secret with a refresh, which needs no redirect URI. This is necessary because Authentik also
+    /// reports an invalid client if the guessed redirect URI is wrong.
     async fn accepts_client_without_url(&self, provider: &Provider) -> bool {
         let Some(secret) = self
             .client_secret()
@@ -93,7 +95,7 @@ impl Oidc {
         refreshed.is_err_and(|error| error.is_final())
     }
 
-    /// `issuers` has the expected issuer of each listener with OAUTHBEARER.
+    /// Returns the findings about single sign-on. `issuers` has the expected issuer of each listener with OAUTHBEARER.
     pub async fn findings(&self, acls: &Acls, issuers: &[&str]) -> Vec<Finding> {
         let probed = self.probe().await;
         let dialect = probed.as_ref().ok().map(Provider::dialect);
@@ -194,7 +196,8 @@ None => {}
     }
 }
 
-/// For a node with OAUTHBEARER, where a person's token of another client is a `User:` that may lack its groups.
+/// Finds the DENYs that a person can evade on a node with OAUTHBEARER. There, a token that was issued to another client
+/// authenticates the person as a `User:` principal, which may lack the groups.
 pub fn escape_as_user(acls: &Acls, has_groups: bool) -> Option<Finding> {
     let grants = Vec::from_iter(
         acls.iter()
@@ -226,7 +229,8 @@ fn denies_people(acl: &Acl) -> bool {
         && (acl.is_of_group() || acl.principal.starts_with(Principal::OIDC_PREFIX))
 }
 
-/// Of a DENY and an ALLOW. Other rights imply those to describe.
+/// Whether a DENY and an ALLOW, in this order, can apply to the same request. A DENY of Describe or DescribeConfigs
+/// overlaps with any operation, because other operations imply those two.
 fn overlap(one: &Acl, other: &Acl) -> bool {
     let covers = |wide: &Acl, narrow: &Acl| match wide.pattern_type {
         PatternType::Literal => wide.name == WILDCARD || wide.name == narrow.name,
@@ -241,7 +245,7 @@ fn overlap(one: &Acl, other: &Acl) -> bool {
             || [one.operation, other.operation].contains(&AclOperation::All))
 }
 
-/// More than reading one named resource.
+/// Whether the ACL allows more than reading one named resource.
 fn is_broad(acl: &Acl) -> bool {
     acl.name == WILDCARD
         || acl.pattern_type == PatternType::Prefixed

@@ -1,18 +1,19 @@
-//! Limits the logins that wait for the provider, so that one that hangs leaves most HTTP connections to other clients.
+//! Limits the logins that wait for the provider, so that a hanging provider leaves most HTTP connections free for other
+//! clients.
 
 use chronik_io::sync::Mutex;
 
 use crate::sessions::Origin;
 
 const TOTAL_MAX: usize = 32;
-/// A client can invent the header of a proxy.
+/// There is a limit per address as well as per client, because a client can forge a proxy's forwarding header.
 const PER_ADDRESS_MAX: usize = 24;
 const PER_CLIENT_MAX: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Slots(Mutex<Vec<Origin>>);
 
-/// Dropping it frees it.
+/// A permit for one login to wait for the provider. Dropping it frees the slot.
 pub(super) struct Slot<'a>(&'a Slots, Origin);
 
 impl Slots {

@@ -1,7 +1,8 @@
-//! The buckets of one quota: bounded, because clients choose their ids and addresses.
+//! The buckets of one quota. Their number is bounded, because clients choose their own ids and addresses.
 //!
-//! There are two generations. Using a bucket moves it to the young one; when that is full or old,
-//! it replaces the other. A bucket in use therefore stays, and an unused one expires. Pure.
+//! There are two generations, young and old. Using a bucket moves it to the young generation. When that generation
+//! reaches its size or age limit, it replaces the old one. A bucket in use therefore stays, and an unused one expires.
+//! No I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +18,7 @@ const GENERATION_AGE_MAX: Duration = Duration::from_secs(3600);
 const BUCKET_BYTES: usize = 200;
 const SAMPLE_BYTES: usize = 24;
 
-/// What selects a bucket.
+/// The key that identifies a bucket.
 pub(super) trait Key: Ord + Clone {
     fn heap_bytes(&self) -> usize;
 }
@@ -51,7 +52,7 @@ impl<K: Key, V: Default> Buckets<K, V> {
         self.young.len() + self.old.len()
     }
 
-    /// The usage of a key. It starts again when the limit changes: usage that a former limit
+    /// Returns the usage of a key. The usage is reset when the limit changes, because usage that the previous limit
     /// allowed could otherwise throttle the client for hours.
     pub(super) fn get(&mut self, now: Instant, key: K, limit: f64) -> &mut V {
         let age_max = GENERATION_AGE_MAX.max(self.window.length());
@@ -74,7 +75,7 @@ impl<K: Key, V: Default> Buckets<K, V> {
         &mut bucket.usage
     }
 
-    /// The keys for which `measure` of usage and limit is highest and above 0.
+    /// Returns up to `count` keys with the highest positive `measure`, which takes a bucket's usage and limit.
     pub(super) fn fullest(&self, count: usize, measure: impl Fn(&V, f64) -> f64) -> Vec<(K, f64)> {
         let all = self.young.iter().chain(&self.old);
         let all = all.map(|(key, bucket)| (key, measure(&bucket.usage, bucket.limit)));

@@ -26,7 +26,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use super::Quotas;
 use super::rate::SampledRate;
 
-/// The throttled connections that a listener holds open; further ones are closed at once.
+/// The maximum number of throttled connections that a listener holds open. Further ones are closed at once.
 const HELD_MAX: usize = 64;
 /// The least time between two log lines about one limit.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ struct State {
     /// An address without connections has no entry.
     by_address: BTreeMap<IpAddr, u32>,
     rate: SampledRate,
-    /// By [`Limit`]: how often it was reached, and when that was last logged.
+    /// For each [`Limit`], how often it was reached and when that was last logged.
     reached: [(u64, Option<Instant>); Limit::ALL.len()],
 }
 
@@ -222,11 +222,11 @@ impl ConnectionGate {
         true
     }
 
-    /// Returns with a slot, when a connection has ended or a limit was raised.
+    /// Waits for a free slot, which appears when a connection ends or a limit is raised.
     async fn wait_for_slot(&mut self, permit: &mut ConnectionPermit) {
         let quotas = Arc::clone(&self.quotas);
         loop {
-            // Created before the attempt, so that no connection ends unnoticed between the two.
+            // The future is created before the attempt, so that it notices a connection that ends in between.
             let closed = quotas.connections.closed.notified();
             if self.try_take_slot(permit) {
                 return;

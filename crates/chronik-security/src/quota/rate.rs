@@ -17,7 +17,7 @@ use super::throttle_time;
 /// The recent usage of one bucket.
 #[derive(Debug, Default)]
 pub(super) struct SampledRate {
-    /// Oldest first; at most one more than the window has.
+    /// The samples, oldest first. There is at most one more than the window has.
     samples: VecDeque<Sample>,
 }
 
@@ -29,7 +29,7 @@ struct Sample {
 }
 
 impl SampledRate {
-    /// Adds to the usage; a negative amount takes a part of it back.
+    /// Adds to the usage. A negative amount refunds earlier usage.
     pub(super) fn record(&mut self, now: Instant, amount: f64, window: Window) {
         let is_full = self.samples.len() > window.samples as usize;
         match self.samples.back_mut() {
@@ -52,8 +52,8 @@ impl SampledRate {
         }
     }
 
-    /// As [`Self::expire`], but keeps the samples until the rate is within the limit. One amount may
-    /// then be many windows' worth without raising the average.
+    /// Like [`Self::expire`], but keeps samples until the rate is within the limit. A single amount can then be worth
+    /// many windows without raising the long-term average above the limit.
     pub(super) fn expire_paid(&mut self, now: Instant, limit: f64, window: Window) {
         while self.is_oldest_expired(now, window) && self.throttle(now, limit, window).is_zero() {
             self.samples.pop_front();
@@ -104,7 +104,7 @@ impl Sample {
     }
 }
 
-/// `W` in seconds; never 0.
+/// Returns `W` of the module's formula, in seconds. It is never 0.
 fn span(oldest: Option<&Sample>, now: Instant, window: Window) -> f64 {
     let age = oldest.map_or(Duration::ZERO, |sample| now.since(sample.start));
     let whole = u32::try_from(age.as_nanos() / window.sample.as_nanos()).unwrap_or(u32::MAX);
@@ -125,7 +125,7 @@ mod tests {
         let mut add = |ms, amount| rate.add(at(ms), amount, MB, WINDOW).as_millis();
         assert_eq!(add(0, 10.0 * MB), 0);
         assert_eq!(add(0, 5.0 * MB), 5000);
-        // Only whole samples are padded.
+        // `W` is padded with whole samples only, so it grows within a sample.
         assert_eq!(add(400, 0.0), 4600);
         assert_eq!(add(3000, 0.0), 5000);
         assert_eq!(add(11_399, 0.0), 3601);

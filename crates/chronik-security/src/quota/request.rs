@@ -1,7 +1,7 @@
 //! The quotas of one request, and the muting of its connection.
 //!
-//! A handler records what its request uses. Of the resulting throttle times the longest is returned
-//! in the response, and the connection reads no request for that long (KIP-219).
+//! A handler records what its request uses. The longest of the resulting throttle times is returned in the response,
+//! and the connection reads no request for that long (KIP-219).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,13 +13,15 @@ use chronik_types::{Instant, Principal};
 
 use super::{ClientKey, Quotas, Table};
 
-/// Longer names share the bucket of their beginning. It exceeds the longest name in an entity.
+/// Longer names are truncated to this length, so those with the same prefix share a bucket. The limit exceeds the
+/// longest name in a quota entity.
 const NAME_BYTES_MAX: usize = 600;
-/// A muted connection does not notice that its client is gone, so it would otherwise keep its slot
-/// for days under a tiny quota. Kafka closes it as idle after the same time.
+/// The longest time for which a connection is muted. A muted connection does not notice that its client is gone, so
+/// under a tiny quota it would otherwise keep its slot for days. Kafka closes it as idle after the same time.
 const MUTE_MAX: Duration = Duration::from_secs(600);
 
-/// The part of `consumer_byte_rate` that consumers at the end of their logs get ahead of those that catch up.
+/// The share of `consumer_byte_rate` for which live consumers, which read at the log end, have priority over consumers
+/// that are catching up.
 const LIVE_SHARE: f64 = 0.5;
 
 /// The quotas that apply to one request.
@@ -27,7 +29,7 @@ pub struct RequestQuota {
     quotas: Arc<Quotas>,
     user: Arc<str>,
     client_id: Arc<str>,
-    /// By [`QuotaKey`].
+    /// The limits, indexed by [`QuotaKey`].
     limits: [Option<ResolvedQuota>; QuotaKey::ALL.len()],
     /// The size of the request with its header.
     request_bytes: usize,
@@ -39,14 +41,14 @@ struct State {
     /// Thread time that is not recorded yet.
     thread_time: Duration,
     is_time_exempt: bool,
-    /// Whether [`RequestQuota::admit_live_fetch`] has admitted it.
+    /// Whether [`RequestQuota::admit_live_fetch`] has admitted the request.
     is_live_fetch: bool,
     /// The longest throttle so far, and its quota.
     throttle: Option<(Duration, QuotaKey)>,
 }
 
 impl RequestQuota {
-    /// `None` if no quota applies to this client.
+    /// Returns `None` if no quota applies to this client.
     pub fn new(
         quotas: &Arc<Quotas>,
         configured: &ClientQuotas,
@@ -54,7 +56,7 @@ impl RequestQuota {
         client_id: &str,
         request_bytes: usize,
     ) -> Option<Self> {
-        // An account at the provider must not share the quota of a local user with its name.
+        // An OIDC account must not share the quota of a local user with the same name.
         let user = if principal.is_oidc() {
             principal.as_str()
         } else {
@@ -72,7 +74,7 @@ impl RequestQuota {
         })
     }
 
-    /// Records a Produce request, which is carried out whatever the quota.
+    /// Records a Produce request, which is processed even if it exceeds the quota.
     pub fn record_produce(&self) {
         let (key, window) = (QuotaKey::ProducerByteRate, self.quotas.windows.rates);
         let throttle = self.update(key, &self.quotas.produce, |rate, now, limit| {
@@ -102,7 +104,8 @@ impl RequestQuota {
         Some((quota.limit * self.quotas.windows.rates.sample.as_secs_f64()) as usize)
     }
 
-    /// Whether a Fetch may read its whole backlog without a throttle. Those that catch up then wait for longer.
+    /// Whether a live consumer's Fetch may read its whole backlog without being throttled. Consumers that are catching
+    /// up are then throttled for longer.
     pub fn admit_live_fetch(&self, backlog_bytes: usize) -> bool {
         let (key, window) = (QuotaKey::ConsumerByteRate, self.quotas.windows.rates);
         let remaining = self.update(key, &self.quotas.live_fetch, |rate, now, limit| {
@@ -164,7 +167,7 @@ impl RequestQuota {
         self.raise_throttle(key, throttle);
     }
 
-    /// Takes back recorded partitions that were not created or deleted after all.
+    /// Refunds the quota for recorded partitions that were not created or deleted after all.
     pub fn refund_mutations(&self, partitions: u32) {
         let key = QuotaKey::ControllerMutationRate;
         let throttle = self.update(key, &self.quotas.mutations, |tokens, now, limit| {
@@ -178,7 +181,7 @@ impl RequestQuota {
     /// Runs `work`, and adds its duration to the request's thread time.
     pub fn timed<T>(quota: Option<&Self>, work: impl FnOnce() -> T) -> T {
         let started = quota.and_then(Self::start_timer);
-        // One call, because `work` is inlined at each.
+        // There is only one call of `work`, because it is inlined at every call site.
         let result = work();
         if let Some((quota, started)) = quota.zip(started) {
             quota.add_thread_time(started);
@@ -186,7 +189,8 @@ impl RequestQuota {
         result
     }
 
-    /// The time now, if `request_percentage` applies. Not inlined into each of the many handlers.
+    /// Returns the current time if `request_percentage` applies. Inlining is disabled so that the many handlers do not
+    /// each get a copy.
     #[inline(never)]
     fn start_timer(&self) -> Option<Instant> {
         let limit = &self.limits[QuotaKey::RequestPercentage as usize];
@@ -199,7 +203,7 @@ impl RequestQuota {
         self.state.lock().thread_time += elapsed;
     }
 
-    /// Frees the request of `request_percentage`.
+    /// Exempts the request from `request_percentage`.
     pub fn exempt_thread_time(&self) {
         self.state.lock().is_time_exempt = true;
     }
@@ -247,7 +251,7 @@ impl RequestQuota {
             client_id: quota.is_per_client_id.then(|| Arc::clone(&self.client_id)),
         };
         let mut table = table.lock();
-        // Read under the lock, so that a bucket's time never goes back.
+        // The clock is read under the lock, so that a bucket's time never goes backwards.
         let now = self.quotas.clock.now();
         Some(change(table.get(now, names, quota.limit), now, quota.limit))
     }
@@ -277,7 +281,7 @@ impl Mute {
         (nanos != 0).then(|| Instant::from_nanos(nanos))
     }
 
-    /// To be called when the time has come.
+    /// Unmutes the connection. The caller does this once the mute time has passed.
     pub fn clear(&self) {
         self.0.store(0, Ordering::Relaxed);
     }
@@ -307,8 +311,8 @@ mod tests {
     }
     use chronik_settings::quotas::QuotaWindows;
 
-    /// Makes the quota of a request of 1500 bytes from a user and client id, under these quotas for
-    /// the default user.
+    /// Returns a function that builds the quota of a 1500-byte request for a user and a client id. `limits` are the
+    /// quotas of the default user.
     fn requests(limits: &[(QuotaKey, f64)]) -> impl Fn(&str, &str) -> RequestQuota + use<> {
         let mut values = QuotaValues::default();
         for (key, limit) in limits {

@@ -1,7 +1,7 @@
 //! The token bucket of `controller_mutation_rate` (KIP-599).
 //!
-//! It holds a whole window's worth and starts full. A mutation may overdraw it, and the throttle
-//! time is the time that refilling it to zero takes. Pure.
+//! The bucket holds a whole window's worth of tokens and starts full. A mutation may overdraw it, and the throttle time
+//! is how long the bucket then takes to refill to zero. No I/O.
 
 use std::time::Duration;
 
@@ -19,18 +19,18 @@ pub(super) struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Takes tokens, or with a negative amount returns them.
+    /// Takes tokens. A negative amount returns them.
     pub(super) fn take(&mut self, now: Instant, amount: f64, limit: f64) {
         self.used = (self.used_at(now, limit) + amount).max(0.0);
         self.refilled = now;
     }
 
-    /// Zero unless the bucket is overdrawn.
+    /// The throttle time, which is zero unless the bucket is overdrawn.
     pub(super) fn throttle(&self, now: Instant, limit: f64, window: Window) -> Duration {
         throttle_time(self.used_at(now, limit) / limit - window.length().as_secs_f64())
     }
 
-    /// The used part of the bucket; above 1 it is overdrawn.
+    /// The fraction of the bucket that is used. A value above 1 means that the bucket is overdrawn.
     pub(super) fn usage(&self, now: Instant, limit: f64, window: Window) -> f64 {
         self.used_at(now, limit) / limit / window.length().as_secs_f64()
     }

@@ -1,6 +1,6 @@
 //! Reads a small document from a file, or with an HTTP GET that follows redirects.
 //!
-//! An error names no URL, whose query may hold a secret.
+//! Errors never include the URL, because its query may contain a secret.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub enum Location {
 }
 
 impl Location {
-    /// Blocks on the file system for the trust store.
+    /// Parses the URL and checks the trust store, which blocks on the file system.
     pub fn new(url: &str, tls: &TlsSettings, proxies: &Proxies) -> Result<Self, String> {
         if let Some(path) = url.strip_prefix("file:") {
             return Ok(Self::File(path.strip_prefix("//").unwrap_or(path).into()));
@@ -67,7 +67,8 @@ impl Location {
     }
 }
 
-/// The client for an identity provider. The trust store is read each time, so that a new one needs no restart.
+/// Builds the HTTP client for an identity provider. The trust store is read each time, so that replacing it needs no
+/// restart.
 pub async fn client(
     is_https: bool,
     tls: &TlsSettings,
@@ -78,7 +79,7 @@ pub async fn client(
         tokio::time::timeout(READ_MAX, task::blocking(move || tls.web_client_config())).await;
     let tls = match read.map_err(|_| "reading the trust store timed out")? {
         Err(error) if is_https => return Err(error.to_string()),
-        // An `http` URL needs it only after a redirect.
+        // An `http` URL needs the trust store only after a redirect, so an error is ignored.
         config => config.ok(),
     };
     Ok(Client {

@@ -9,7 +9,7 @@ use super::jwt::TokenError;
 /// Why a login failed. No variant holds a part of a SASL message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// A request that has no place at this point of the exchange.
+    /// The request is not allowed at this point of the exchange.
     UnexpectedRequest,
     UnsupportedMechanism,
     /// A SASL message that does not follow the mechanism's grammar.
@@ -23,7 +23,7 @@ pub enum Failure {
     /// The client requested to act as another user.
     AuthorizationId,
     InvalidToken(TokenError),
-    /// No Kafka listener accepts this kind of credential from the HTTP client.
+    /// The HTTP client presented a kind of credential that no Kafka listener accepts.
     WeakerThanListeners,
     MechanismChanged,
     PrincipalChanged,

@@ -1,8 +1,8 @@
 //! Keeps a listener's JSON Web Key Set current, and verifies tokens with it.
 //!
-//! The set is fetched periodically, and when a token names an unknown key, but then at most once a
-//! second. While fetches fail they back off, the last set stays in use, and a token with an unknown
-//! key is not called invalid.
+//! The set is fetched periodically. It is also fetched when a token names an unknown key, at most once a second. Failed
+//! fetches are retried with backoff. Meanwhile the last set stays in use, and a token with an unknown key is not
+//! reported as invalid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,8 +39,8 @@ struct State {
 }
 
 impl Jwks {
-    /// Fails for a file that is not a JWKS. A server that is down does not stop the node's start.
-    /// `of_provider` has the trust store of single sign-on, if that applies.
+    /// Fails if the URL names a file that is not a JWKS. An unreachable server does not prevent the node from starting.
+    /// `of_provider` has the TLS settings of single sign-on, if their trust store applies here too.
     pub(super) fn new(
         env: &Env,
         config: OAuthConfig,
@@ -128,7 +128,7 @@ impl Jwks {
     }
 }
 
-/// An empty set is valid: it revokes all keys.
+/// Parses a JWKS. An empty set is valid, and revokes all keys.
 fn parse(json: &[u8]) -> Result<KeySet, String> {
     let json = chronik_io::text::decode(json).map_err(|error| error.to_string())?;
     let keys = KeySet::parse(json.as_bytes());

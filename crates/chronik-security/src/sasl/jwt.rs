@@ -100,12 +100,12 @@ impl fmt::Display for TokenError {
     }
 }
 
-/// What a valid token says.
+/// The claims of a valid token.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Claims {
     pub subject: String,
     pub groups: Groups,
-    /// The `exp` claim, plus the allowed clock skew if the claim itself has passed.
+    /// The `exp` claim. If that time has already passed, the allowed clock skew is added.
     pub expiry: Timestamp,
     /// Every claim, for the checks of a single sign-on.
     pub all: Value,
@@ -127,12 +127,12 @@ enum Material {
 }
 
 impl KeySet {
-    /// Skips keys for encryption and keys of other types. `None` if the text is not a JWKS.
+    /// Parses a JWKS, skipping encryption keys and keys of unsupported types. Returns `None` if the text is not a JWKS.
     pub fn parse(json: &[u8]) -> Option<Self> {
         Self::of(&serde_json::from_slice(json).ok()?)
     }
 
-    /// Like [`Self::parse`].
+    /// Like [`Self::parse`], but takes parsed JSON.
     pub fn of(set: &Value) -> Option<Self> {
         let keys = set["keys"].as_array()?.iter();
         Some(Self(keys.filter_map(Key::parse).collect()))
@@ -168,7 +168,8 @@ impl KeySet {
         for key in candidates.take(CANDIDATES_MAX) {
             match key.verify(algorithm, signed.as_bytes(), &signature) {
                 Ok(()) => return check_claims(json_of(payload)?, config, now),
-                // Without an id, a wrong signature cannot be told from a key that is new.
+                // Without a key id, a wrong signature looks the same as a signature by a new key, so the error stays
+                // `UnknownKey`.
                 Err(_) if id.is_none() => {}
                 Err(failed) => error = failed,
             }
@@ -185,7 +186,7 @@ impl Key {
             return None;
         }
         let curve = CURVES.iter().find(|(name, ..)| Some(*name) == text("crv"));
-        // Some providers encode a sign byte, which ring refuses.
+        // Some providers encode a leading sign byte, which the `ring` crate rejects.
         let unsigned = |bytes: Vec<u8>| bytes.into_iter().skip_while(|b| *b == 0).collect();
         let material = match text("kty")? {
             "RSA" => Material::Rsa(RsaPublicKeyComponents {

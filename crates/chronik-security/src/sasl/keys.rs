@@ -13,7 +13,7 @@ use subtle::ConstantTimeEq;
 
 const BASE36: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const HEX: &[u8] = b"0123456789abcdef";
-/// The number of stored credentials among which a decoy chooses the one that it resembles.
+/// The maximum number of stored credentials from which a decoy picks its model, the credential that it imitates.
 const MODELS_MAX: usize = 32;
 
 pub(super) fn hmac(mechanism: ScramMechanism, key: &[u8], data: &[u8]) -> Vec<u8> {
@@ -42,7 +42,7 @@ pub(super) fn is_equal(left: &[u8], right: &[u8]) -> bool {
     left.ct_eq(right).into()
 }
 
-/// Bytes from the operating system. `Env::rng` is predictable, so it cannot supply them.
+/// Returns random bytes from the operating system. `Env::rng` is predictable, so it must not be used for secrets.
 pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     SystemRandom::new()
@@ -57,8 +57,8 @@ pub fn random_text() -> String {
     text.into_iter().map(char::from).collect()
 }
 
-/// The form of salt that Kafka's tools generate: a number of 130 bits in base 36, which has at most 26
-/// digits, the first two of them below 61. Takes 25 bytes.
+/// Builds a salt in the format of Kafka's tools, a 130-bit number in base 36. It has at most 26 digits, and the first
+/// two together are below 61. Consumes 25 bytes.
 fn kafka_salt(mut bytes: impl Iterator<Item = u8>) -> Vec<u8> {
     let top = bytes.next().unwrap_or(0) % 61;
     let digits = [top / 36, top % 36].into_iter().chain(bytes.take(24));
@@ -91,7 +91,7 @@ pub fn credential(
     }
 }
 
-/// Runs PBKDF2, which takes milliseconds: not for a connection's worker thread.
+/// Runs PBKDF2. This takes milliseconds, so it must not run on a connection's worker thread.
 pub fn derive(
     mechanism: ScramMechanism,
     password: &[u8],
@@ -116,14 +116,14 @@ pub(super) fn derive_new(password: &[u8]) -> ScramCredentials {
     })
 }
 
-/// A user's credential, or a decoy that no password matches. Both take the same work.
+/// Returns a user's credential, or a decoy that no password matches. Both cases take the same amount of work.
 pub fn credential_or_decoy(
     stored: &Credentials,
     user: &str,
     mechanism: ScramMechanism,
 ) -> ScramCredential {
     let seed = decoy_seed(stored, "user", user, mechanism);
-    // Rendezvous hashing: a new user changes the model of few decoys.
+    // Rendezvous hashing picks the model, so that adding a user changes the model of only a few decoys.
     let models = stored.users(mechanism).take(MODELS_MAX);
     let model = models.max_by_key(|(name, _)| rank(&seed, name));
     let decoy = decoy(mechanism, &seed, model.map(|(_, model)| model));
@@ -140,7 +140,7 @@ fn decoy_seed(stored: &Credentials, kind: &str, name: &str, mechanism: ScramMech
     hmac(mechanism, stored.decoy_key(), label.as_bytes())
 }
 
-/// FNV-1a. The seed is secret, and the result decides only which model is used.
+/// Hashes with FNV-1a, which suffices because the seed is secret and the result only selects a model.
 fn rank(seed: &[u8], name: &str) -> u64 {
     let bytes = name.bytes().chain(seed.iter().copied().take(16));
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
@@ -176,7 +176,7 @@ pub fn token_hmac(secret: &SecretBytes, id: &str) -> Vec<u8> {
     hmac(ScramMechanism::Sha512, &secret.0, id.as_bytes())
 }
 
-/// What the metadata log stores of a token's HMAC.
+/// The digest of a token's HMAC, which is what the metadata log stores.
 pub fn token_digest(hmac: &[u8]) -> SecretBytes {
     SecretBytes(hash(ScramMechanism::Sha256, hmac))
 }

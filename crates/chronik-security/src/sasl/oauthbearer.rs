@@ -3,7 +3,7 @@
 //! ```text
 //! n,[a=NAME], ^A auth=Bearer TOKEN ^A [KEY=VALUE ^A]... ^A
 //! ```
-//! Extensions (KIP-342) are ignored, as by Kafka's own validator.
+//! Extensions (KIP-342) are ignored, as they are by Kafka's own validator.
 
 use super::failure::Failure;
 use super::scram::check_authorization_id;

@@ -1,8 +1,8 @@
 //! Checks passwords against stored SCRAM credentials, for PLAIN and HTTP Basic, at a bounded cost.
 //!
-//! One key derivation runs at a time, on the blocking pool. A pause follows each failed one, so wrong
-//! passwords take a small share of one core. Client addresses take turns, and a password that was
-//! verified before needs no derivation, so a flood does not lock out other clients.
+//! One key derivation runs at a time, on the blocking pool. A pause follows each failed derivation, so wrong passwords
+//! use only a small share of one core. Client addresses are served in turn, and a password that was verified before
+//! needs no derivation, so a flood does not lock out other clients.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -53,8 +53,8 @@ impl PasswordChecker {
         }
     }
 
-    /// Returns the one of `mechanisms` whose credential the password matches. An unknown user costs the
-    /// same derivations as a wrong password.
+    /// Returns the mechanism, among `mechanisms`, whose credential matches the password. An unknown user costs the same
+    /// derivations as a wrong password.
     pub async fn check(
         &self,
         stored: &Credentials,
@@ -135,7 +135,7 @@ impl PasswordChecker {
         found.map(|(mechanism, _)| *mechanism)
     }
 
-    /// `None` if the address's queue is full, or too many addresses have one.
+    /// Returns the address's queue, or `None` if it is full or too many addresses have a queue.
     fn queue_of(&self, address: IpAddr) -> Option<Arc<tokio::sync::Mutex<()>>> {
         let mut queues = self.queues.lock();
         if !queues.contains_key(&address) {
@@ -149,7 +149,8 @@ impl PasswordChecker {
     }
 }
 
-/// Covers the stored key, so that a password change invalidates it.
+/// Computes a password's fingerprint for the cache. It depends on the stored key, so that a password change invalidates
+/// it.
 fn fingerprint(credential: &ScramCredential, password: &str) -> Vec<u8> {
     static KEY: LazyLock<[u8; 32]> = LazyLock::new(keys::random);
     let key = [&KEY[..], &credential.stored_key.0].concat();

@@ -22,7 +22,8 @@ pub fn parse(message: &[u8]) -> Result<(&str, &str), Failure> {
     }
 }
 
-/// Whether the user is listed with this password. Digests are compared, to hide its length.
+/// Whether the user is listed with this password. Digests are compared, so that timing does not reveal the password's
+/// length.
 pub fn is_listed(users: &BTreeMap<String, SecretBytes>, user: &str, password: &str) -> bool {
     let listed = users.get(user);
     let expected = hash(ScramMechanism::Sha256, listed.map_or(&[], |p| &p.0));

@@ -13,7 +13,8 @@ use chronik_controller::{ScramCredential, ScramMechanism};
 use super::failure::Failure;
 use super::keys::{hash, hmac, is_equal};
 
-/// Longer messages are refused, since a connection keeps its first one outside the memory budget.
+/// Longer messages are rejected, because a connection keeps its first message in memory that is outside the memory
+/// budget.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
 /// The client's first message.
@@ -21,7 +22,7 @@ pub struct ClientFirst {
     pub user: String,
     pub is_token: bool,
     gs2_header: String,
-    /// The message without that header.
+    /// The message without the GS2 header.
     bare: String,
     nonce: String,
 }
@@ -52,7 +53,7 @@ impl ClientFirst {
         })
     }
 
-    /// `server_nonce` must be unpredictable: it is what stops a replay.
+    /// Builds the server's challenge. `server_nonce` must be unpredictable, because it prevents replay attacks.
     pub fn challenge(
         self,
         mechanism: ScramMechanism,
@@ -93,7 +94,7 @@ impl Challenge {
         let nonce = attribute(attributes.next(), "r=")?;
         // Kafka does not check the binding, so a client may send `n,,` whatever its header was.
         let is_bound = binding == "biws" || binding == STANDARD.encode(&self.first.gs2_header);
-        // librdkafka before 2.6.1 repeats its own nonce in front.
+        // librdkafka before 2.6.1 repeats its own nonce in front of the combined nonce.
         let is_fresh =
             nonce == self.nonce || nonce.strip_prefix(&self.first.nonce) == Some(&self.nonce);
         if !is_bound || !is_fresh {
@@ -187,7 +188,8 @@ mod tests {
             ("r=rOpr", "r=xrOpr", Failure::Malformed),
             ("dVQ=", "", Failure::Malformed),
             (",p=", ",q=", Failure::Malformed),
-            // The nonce of old librdkafka passes; the proof covers it, and so no longer matches.
+            // The repeated nonce of old librdkafka passes the nonce check. The proof covers the nonce, so it no longer
+            // matches.
             ("r=", "r=rOprNGfwEbeRWgbNEkqO", Failure::InvalidCredentials),
         ] {
             let message = FINAL.replacen(from, to, 1);

@@ -31,7 +31,8 @@ pub struct Registration {
 pub struct Revocation(oneshot::Receiver<()>);
 
 impl Sessions {
-    /// The caller must check the credential afterwards: it may have been revoked just before.
+    /// Registers a connection's credential. The caller must check the credential again afterwards, because it may have
+    /// been revoked just before.
     pub fn register(&self, source: CredentialSource) -> (Registration, Revocation) {
         let (sender, receiver) = oneshot::channel();
         let mut table = self.0.lock();
@@ -42,8 +43,8 @@ impl Sessions {
         (Registration { sessions, id }, Revocation(receiver))
     }
 
-    /// Notifies the connections whose credential was deleted or has expired, and returns the
-    /// credentials. They are read under the lock, so that no session is newer than they are.
+    /// Notifies the connections whose credential was deleted or has expired, and returns the current credentials.
+    /// `read` is called under the lock, so that no session is newer than the credentials that it is checked against.
     pub fn revoke(&self, read: impl FnOnce() -> Credentials, now: Timestamp) -> Credentials {
         let open = &mut self.0.lock().open;
         let stored = read();
@@ -53,7 +54,7 @@ impl Sessions {
 }
 
 impl Registration {
-    /// After a re-authentication, which may have used another delegation token.
+    /// Replaces the credential after a re-authentication, which may have used another delegation token.
     pub fn replace(&self, source: CredentialSource) {
         if let Some((current, _)) = self.sessions.0.lock().open.get_mut(&self.id) {
             *current = source;

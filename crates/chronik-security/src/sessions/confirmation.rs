@@ -1,12 +1,16 @@
-//! When one holder has the provider confirm a single sign-on, without I/O.
+//! Decides when a holder, which is a node that stores a single sign-on session, confirms that session with the
+//! provider. No I/O.
 //!
 //! ```text
 //! age of the confirmation   below 1 interval   below 3 intervals           from then on
 //! a request                 is served          is served, and refreshes    waits for a refresh
 //! ```
-//! A provider may accept a refresh token only once. So a holder first claims the refresh from a majority, which refuses
-//! an outdated token and a second claimant. If the claimant fails between the provider's response and its report, the
-//! new token is lost, and such a provider ends the session.
+//! A provider may accept a refresh token only once, so a holder first claims the refresh from a majority of the
+//! holders.
+//! They reject a claim for an outdated token, and a second claim for the same token. If the claiming node fails after
+//! the
+//! provider has responded but before it reports the result, the new token is lost, and such a provider ends the
+//! session.
 
 #[cfg(test)]
 mod tests;
@@ -18,9 +22,9 @@ use chronik_types::{Instant, NodeId};
 
 const VALID_INTERVALS: u32 = 3;
 const RETRIES_PER_INTERVAL: u32 = 12;
-/// The holders claim this far apart, so that their claims rarely compete.
+/// The holders' claims are staggered by this interval, so that they rarely compete.
 const TURN: Duration = Duration::from_secs(1);
-/// How long a holder waits for the report of a claimant.
+/// How long a holder waits for the claiming node to report the result of its refresh.
 const LEASE: Duration = Duration::from_secs(30);
 
 /// What the holders of a single sign-on need to refresh it.
@@ -28,26 +32,27 @@ const LEASE: Duration = Duration::from_secs(30);
 pub struct Renewal {
     /// The `sub` claim.
     pub subject: String,
-    /// At the login; `None` if UserInfo did not respond, and below level 22.
+    /// The parts that UserInfo returned at the login. `None` if UserInfo did not respond, and below feature level 22.
     pub user_info: Option<UserInfoParts>,
     pub refresh_token: Option<SecretBytes>,
     /// The number of refreshes that were tried.
     pub generation: u32,
     pub interval: Duration,
-    /// In the order of their turns.
+    /// The nodes that hold the session, in the order in which they try to refresh it.
     pub holders: Vec<NodeId>,
 }
 
-/// What the provider's UserInfo says of an account.
+/// Which parts of an account the provider's UserInfo returns.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct UserInfoParts {
-    /// A name or an address.
+    /// Whether the response has a name or an email address.
     pub person: bool,
     pub groups: bool,
 }
 
 impl Renewal {
-    /// After a refresh. A holder that has reached the provider has the first turn next time, and one that has not has the last.
+    /// Starts the next generation after a refresh attempt. `holder` gets the first turn next time if it reached the
+    /// provider, and otherwise the last.
     pub fn advance(&mut self, holder: NodeId, has_succeeded: bool) {
         self.generation = self.generation.saturating_add(1);
         self.holders.retain(|other| *other != holder);
@@ -67,16 +72,16 @@ pub struct Claim {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
     Valid,
-    /// Only after a refresh.
+    /// The request may be served only after a refresh.
     Overdue,
     Ended,
 }
 
-/// One holder's state.
+/// One holder's state for confirming a session.
 #[derive(Debug)]
 pub(super) struct Confirmation {
     confirmed: Instant,
-    /// When the latest refresh has failed, on any holder; `None` if it has succeeded.
+    /// The time at which the latest refresh failed, on any holder. `None` if it succeeded.
     failed: Option<Instant>,
     step: Step,
 }
@@ -85,7 +90,7 @@ pub(super) struct Confirmation {
 enum Step {
     Idle,
     Scheduled(Instant),
-    /// By this holder or another, until the lease ends.
+    /// This holder or another has claimed the refresh, until the lease ends.
     Claimed(Claim, Instant),
 }
 
@@ -103,7 +108,8 @@ impl Confirmation {
         self.failed.is_some_and(|failed| now < failed + LEASE) && self.is_overdue(renewal, now)
     }
 
-    /// A request has arrived. An unused session is never refreshed, so the provider's idle timeout applies to it.
+    /// Handles a request, and schedules a refresh if one is due. An unused session is never refreshed, so the
+    /// provider's idle timeout applies to it.
     pub(super) fn on_request(&mut self, renewal: &Renewal, own: NodeId, now: Instant) -> Standing {
         let is_overdue = self.is_overdue(renewal, now);
         if renewal.refresh_token.is_none() {
@@ -137,7 +143,7 @@ impl Confirmation {
         }
     }
 
-    /// Returns whether this holder agrees.
+    /// Handles a claim to refresh the session, and returns whether this holder grants it.
     pub(super) fn on_claim(&mut self, renewal: &Renewal, claim: Claim, now: Instant) -> bool {
         let agrees = claim.generation >= renewal.generation
             && self
@@ -149,14 +155,14 @@ impl Confirmation {
         agrees
     }
 
-    /// This holder's own claim has found no majority.
+    /// Releases this holder's own claim after it has failed to win a majority.
     pub(super) fn on_claim_lost(&mut self, claim: Claim, now: Instant) {
         if self.claim(now) == Some(claim) {
             self.step = Step::Idle;
         }
     }
 
-    /// A refresh has ended, on this holder or another. Returns false for an outdated report.
+    /// Applies the result of a refresh by this holder or another. Returns `false` if the report is outdated.
     pub(super) fn on_refreshed(
         &mut self,
         renewal: &mut Renewal,
@@ -167,7 +173,7 @@ impl Confirmation {
         if reported.generation <= renewal.generation {
             return false;
         }
-        // The next claim can overtake a report.
+        // The claim for the next generation can arrive before this report, and must then be kept.
         if self
             .claim(now)
             .is_none_or(|held| held.generation < reported.generation)

@@ -39,7 +39,7 @@ impl PrincipalMapping {
                         .ok_or_else(invalid)?;
                     let (replacement, after) = until_slash(after).ok_or_else(invalid)?;
                     let case = after.chars().next().filter(|c| matches!(c, 'L' | 'U'));
-                    // Kafka skips whatever else stands before the next comma.
+                    // Kafka ignores any other text before the next comma.
                     let end = after.find(',').unwrap_or(after.len());
                     (Rule::new(pattern, replacement, case)?, &after[end..])
                 }
@@ -112,7 +112,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// Java's replacement syntax. `$` takes as many digits as name a group, and is literal if none does.
+/// Expands a replacement in Java's syntax. `$` consumes the longest run of digits that is a group's number, and is
+/// literal if there is none.
 fn expand(replacement: &str, groups: &Captures<'_>) -> String {
     let (mut name, mut chars) = (String::new(), replacement.chars());
     while let Some(c) = chars.next() {

@@ -273,7 +273,7 @@ fn the_cost_of_a_payload_is_bounded_by_its_size() {
     let huge_count = b"\xfe\xff\xff\xff\xff\xff\xff\xff\x7f\0";
     assert_refused(nulls.validate(huge_count), "more than 2048 values");
 
-    // Each record holds the one before it twice, and takes no bytes.
+    // Each record type contains the previous one twice, and its encoding takes no bytes.
     let doubling = (1..=30).fold(record("T0", ""), |inner, n| {
         let again = format!("{{'name':'b','type':'T{}','default':{{}}}}", n - 1);
         record(

@@ -1,17 +1,19 @@
-//! The groups in a token's claims. A list that cannot be read in full refuses the token, or a DENY could be missed.
+//! Reads the groups from a token's claims. The token is rejected if the list cannot be read in full, because a DENY
+//! could otherwise be missed.
 
 use chronik_types::Groups;
 use serde_json::Value;
 
 use super::TokenError;
 
-/// Each connection and each console session holds its groups in memory.
+/// The groups are limited, because each connection and each console session holds them in memory.
 pub(super) const COUNT_MAX: usize = 500;
 pub(super) const KIB_MAX: usize = 16;
 
-/// Without the claim a user has no groups, because providers leave out an empty list.
+/// Reads the groups at `path`. A missing claim means no groups, because providers omit an empty list.
 pub fn read(claims: &Value, path: &str) -> Result<Groups, TokenError> {
-    // OpenID Connect's distributed claims, which Entra ID uses above 200 groups, and Entra's flag for the same.
+    // Detects OpenID Connect's distributed claims, which Entra ID uses above 200 groups, and Entra ID's `hasgroups`
+    // flag, which means the same.
     let is_linked = splits(path).any(|(name, _)| claims["_claim_names"].get(name).is_some());
     if is_linked || (path == "groups" && claims.get("hasgroups").is_some_and(|flag| flag != false))
     {
@@ -20,7 +22,8 @@ pub fn read(claims: &Value, path: &str) -> Result<Groups, TokenError> {
     let names: Option<Vec<_>> = match find(claims, path)? {
         None | Some(Value::Null) => Some(Vec::new()),
         Some(Value::Array(items)) => items.iter().map(Value::as_str).collect(),
-        // Elsewhere an object means that the path ends too early.
+        // Only Zitadel lists roles as the keys of an object. With other providers, an object means that the path is
+        // incomplete.
         Some(Value::Object(roles)) if path.starts_with("urn:zitadel:") => {
             Some(roles.keys().map(String::as_str).collect())
         }
@@ -38,7 +41,7 @@ pub(crate) fn has_claim(claims: &Value, path: &str) -> bool {
     matches!(find(claims, path), Ok(Some(value)) if !value.is_null())
 }
 
-/// A claim's own name can have dots, as a URL has, so the longest name that exists counts.
+/// Looks up a dotted path. A claim's own name can contain dots, as a URL does, so the longest name that exists is used.
 fn find<'a>(object: &'a Value, path: &str) -> Result<Option<&'a Value>, TokenError> {
     match splits(path).find_map(|(name, rest)| Some((object.get(name)?, rest))) {
         None => Ok(None),

@@ -1,4 +1,4 @@
-//! Tokens that are accepted, and each way in which one is refused. OpenSSL signed those in `rsa.json`.
+//! Tests of valid tokens, and of each reason for rejecting a token. The tokens in `rsa.json` were signed with OpenSSL.
 
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
@@ -27,7 +27,7 @@ impl Provider {
         Self(EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).unwrap())
     }
 
-    /// Its key, with these fields added.
+    /// Returns a key set with the provider's key, to which the fields in `more` are added.
     fn keys(&self, more: &Value) -> KeySet {
         let (x, y) = self.0.public_key().as_ref()[1..].split_at(32);
         let [x, y] = [x, y].map(|part| URL_SAFE_NO_PAD.encode(part));

@@ -1,4 +1,4 @@
-//! The times of one holder, and three holders whose messages are lost or late.
+//! Tests the timing of one holder, and three holders whose messages are lost or late.
 
 use proptest::prelude::*;
 
