@@ -1,6 +1,7 @@
-//! `chronik security check`: every way into a running cluster, what each requires, and what is weak.
+//! `chronik security check`: lists the entry points of a running cluster, what each requires of a client, and the
+//! weaknesses found.
 //!
-//! Each node reports on itself. One that cannot is a finding, so that a silent node never passes.
+//! Each node reports on itself. A node that cannot report counts as a finding, so that it never passes the check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +24,7 @@ use crate::acl::groups;
 use crate::args::{option, value};
 use crate::failure;
 
-/// The nodes that have a finding, by its code and message.
+/// The affected nodes, keyed by the code and message of each finding.
 type Findings = BTreeMap<(String, String), Vec<NodeId>>;
 
 pub(crate) fn command() -> Command {
@@ -63,7 +64,8 @@ async fn check(args: &ArgMatches) -> Outcome {
 }
 
 async fn collect(client: &Client, warning: Duration) -> Result<(Vec<Report>, Findings), Failure> {
-    // Metadata leaves out the nodes that are fenced, or lack the listener of this connection.
+    // The nodes are not taken from the Metadata response, because it omits nodes that are fenced or lack the listener
+    // of this connection.
     let nodes = client.poll_operations(false).await.map_err(explain)?.nodes;
     let (known, mut reports, mut findings) = (client.cluster(), Vec::new(), Findings::new());
     for node in nodes.keys() {
@@ -106,19 +108,20 @@ async fn collect(client: &Client, warning: Duration) -> Result<(Vec<Report>, Fin
     Ok((reports, findings))
 }
 
-/// Adds each stored ACL that can match no request, or that lets an editor harm internal topics.
+/// Adds a finding for each stored ACL that can match no request, or that lets an editor change or delete internal
+/// topics.
 async fn add_acl_findings(
     client: &Client,
     all_nodes: &[NodeId],
     findings: &mut Findings,
 ) -> Result<(), ClientError> {
     let acls: Vec<_> = match client.acls().await {
-        // The nodes report that as `no_authorizer`.
+        // There is no authorizer, which the nodes already report as the finding `no_authorizer`.
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Ok(()),
         acls => acls?.into_iter().filter_map(Acl::from_binding).collect(),
     };
     let without_groups = if acls.iter().any(Acl::is_of_group) {
-        groups::nodes_without(client).await?
+        groups::nodes_without_groups(client).await?
     } else {
         Vec::new()
     };
@@ -147,7 +150,8 @@ async fn add_acl_findings(
     Ok(())
 }
 
-/// The grants of all rights on internal topics to principals that do not manage the cluster, each with its remedy.
+/// Returns a message, with a remedy, for each ACL that grants all rights on internal topics to a principal that does
+/// not manage the cluster.
 fn editors_of_internal_topics(acls: &[Acl]) -> Vec<String> {
     let mut by_principal = BTreeMap::<_, Vec<_>>::new();
     for acl in acls {

@@ -5,7 +5,7 @@ use tokio::sync::watch;
 
 use crate::{Failure, failure, os};
 
-/// Counts SIGINT, SIGTERM and SIGHUP, which no longer end the process.
+/// Counts SIGINT, SIGTERM and SIGHUP. Once it is installed, these signals no longer end the process.
 pub(crate) struct Signals(watch::Sender<u32>);
 
 impl Signals {
@@ -30,13 +30,13 @@ impl Signals {
         *self.0.borrow()
     }
 
-    /// Waits until this many signals have arrived.
+    /// Waits until `count` signals have arrived.
     pub(crate) async fn wait_for(&self, count: u32) {
         // The sender is in `self`, so the channel stays open.
         let _ = self.0.subscribe().wait_for(|now| *now >= count).await;
     }
 
-    /// Does the work unless this many signals arrive first.
+    /// Runs `work`, but fails with "interrupted" if `count` signals arrive first.
     pub(crate) async fn unless<T>(
         &self,
         count: u32,

@@ -1,7 +1,7 @@
-//! Command lines as users of other Kafka tools write them.
+//! Handles command lines that are written in the style of other Kafka tools.
 //!
-//! A name given as an option (`consume --topic orders`) and `topic produce|consume` are accepted. For
-//! other forms, the error names the right one. Both apply only to what would otherwise be an error.
+//! A name given as an option (`consume --topic orders`) and `topic produce|consume` are accepted. For other forms, the
+//! error suggests the correct form. Both rules apply only to command lines that would otherwise be rejected.
 
 use std::ffi::OsString;
 
@@ -23,7 +23,7 @@ const NAME_OPTIONS: [(&str, &str, &[&str]); 9] = [
     ("txn", "ID", &["--transactional-id"]),
 ];
 
-/// Options of other tools, and what to write instead in a command that has that option.
+/// Options of other tools, each with its replacement. A replacement is suggested only if the command has that option.
 const OTHER_OPTIONS: [(&str, &str); 24] = [
     ("--registry", "--registry-url"),
     ("--schema-registry-url", "--registry-url"),
@@ -51,7 +51,7 @@ const OTHER_OPTIONS: [(&str, &str); 24] = [
     ("--tail", "--last"),
 ];
 
-/// Words of other tools for the words of commands.
+/// Subcommand names of other tools, each with Chronik's equivalent.
 const OTHER_WORDS: [(&str, &str); 14] = [
     ("consumer-group", "group"),
     ("transaction", "txn"),
@@ -88,7 +88,7 @@ pub(crate) fn parse(mut root: Command, mut args: Vec<OsString>) -> Result<ArgMat
     })
 }
 
-/// The command that the first words select, and the number of arguments up to it.
+/// Returns the subcommand that the leading arguments select, and the index of the first argument after it.
 fn selected<'a>(root: &'a Command, args: &[OsString]) -> (&'a Command, usize) {
     let (mut command, mut count) = (root, 1);
     while let Some(child) = args
@@ -127,7 +127,7 @@ fn move_names(root: &Command, args: &mut Vec<OsString>) {
             Some((option, name)) => (option, Some(name.into()), 1),
             None => (word, args.get(at + 1).cloned(), 2),
         };
-        // As a positional argument, such a name would be read as an option.
+        // A name that starts with `-` is not moved, because it would be parsed as an option.
         let name = name.filter(|name: &OsString| !name.as_encoded_bytes().starts_with(b"-"));
         if let Some(name) = name
             && options.contains(&option)
@@ -171,7 +171,8 @@ fn tip(root: &Command, args: &[OsString], error: &clap::Error) -> Option<String>
     Some(format!("use `{right}`"))
 }
 
-/// The command whose words are all among the arguments, in any order or number, or as `--list`.
+/// Guesses the intended command: one whose words all appear among the arguments, in any order, in singular or plural,
+/// or as an option such as `--list`.
 fn meant(root: &Command, args: &[OsString]) -> Option<String> {
     let mut words = Vec::new();
     for word in args.iter().skip(1).filter_map(|word| word.to_str()) {
@@ -187,7 +188,7 @@ fn meant(root: &Command, args: &[OsString]) -> Option<String> {
         paths.extend((!family.has_subcommands()).then(|| vec![family.get_name()]));
     }
     paths.retain(|path| !path.contains(&"help"));
-    // Of several, the one whose words come first is meant: the later ones are names and options.
+    // If several commands match, choose the one whose words come first, because later words are names and options.
     let last_position = |path: &[&str]| -> Option<usize> {
         let positions = path.iter().map(|part| words.iter().position(|w| w == part));
         positions.collect::<Option<Vec<_>>>()?.into_iter().max()
@@ -199,7 +200,7 @@ fn meant(root: &Command, args: &[OsString]) -> Option<String> {
     if matches!(words[..], [_, _, "remote", ..]) && paths.iter().any(|path| path[0] == "remote") {
         return Some("remote".to_owned());
     }
-    // `chronik status` lacks the word `cluster`.
+    // Match by the last word alone, as for `chronik status`, which lacks the word `cluster`.
     paths.retain(|path| path.last() == words.first());
     let of_cluster = paths.iter().find(|path| path[0] == "cluster");
     (of_cluster.or_else(|| paths.first().filter(|_| paths.len() == 1))).map(|path| path.join(" "))
@@ -214,7 +215,7 @@ mod tests {
         parse(crate::command("0"), words.map(Into::into).collect())
     }
 
-    /// The command and the values of its positional argument.
+    /// Parses a line, and returns the command's words followed by the values of its positional argument `id`.
     fn read(line: &str, id: &str) -> String {
         let (mut words, matches) = (Vec::new(), parse_line(line).unwrap());
         let mut args = &matches;

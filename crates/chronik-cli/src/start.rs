@@ -16,13 +16,13 @@ use crate::args::flag;
 
 /// A node to run.
 pub struct Start {
-    /// Its validated settings.
+    /// The node's validated settings.
     pub config: NodeConfig,
     /// Warnings about the settings, to be logged once logging has started.
     pub remarks: Vec<String>,
-    /// Applied once the node serves.
+    /// The startup files, which are applied once the node serves requests.
     pub files: Option<StartupFiles>,
-    /// Printed when the node is ready.
+    /// The summary that is printed when the node is ready.
     pub summary: Summary,
     /// Whether the end of standard input stops the node.
     pub stops_with_stdin: bool,
@@ -96,7 +96,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
 fn development_defaults(has_demo: bool) -> Given {
     let mut defaults = vec![("group.initial.rebalance.delay.ms", "0")];
     if has_demo {
-        // Log lines would push the things to try off the screen.
+        // Log only warnings, because more log lines would push the demo's suggestions off the screen.
         defaults.extend([
             ("chronik.registry.listener", demo::registry_address()),
             ("chronik.log.level", "warn"),

@@ -12,7 +12,7 @@ use clap::{ArgMatches, Command};
 
 use crate::{Failure, Outcome, failure};
 
-/// How long a writer has to read a table that it has just taken.
+/// How long to wait for a newly assigned writer to read its table.
 const FIRST_ROUND_MAX: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(250);
 
@@ -33,7 +33,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     }
 }
 
-/// The tables' state once their writers have read them, or have failed to.
+/// Returns the state of the tables once their writers have read them, or have failed to.
 async fn settled(client: &Client, topics: Option<&[String]>) -> Result<Vec<TableStatus>, Failure> {
     let deadline = client.clock().now() + FIRST_ROUND_MAX;
     loop {
@@ -47,7 +47,7 @@ async fn settled(client: &Client, topics: Option<&[String]>) -> Result<Vec<Table
     }
 }
 
-/// Fails if no node responds, or a named topic is no table.
+/// Returns the current status of the tables. Fails if no node responds, or if a named topic is not a table.
 async fn observe(client: &Client, topics: Option<&[String]>) -> Result<TablesStatus, Failure> {
     let status = client.tables(topics, false).await;
     if status.silent_nodes.len() >= client.cluster().brokers.len() {

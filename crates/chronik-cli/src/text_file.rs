@@ -6,23 +6,24 @@ use std::path::Path;
 
 use chronik_io::text::NotText;
 
-/// Far more than a configuration or the result of a benchmark needs; a path like `/dev/zero` ends here.
+/// The size limit of a file. It is far more than a configuration or a benchmark result needs, and it stops the read of
+/// a path like `/dev/zero`.
 const FILE_MIB_MAX: u64 = 64;
 
 type Decoder = fn(&[u8]) -> Result<String, NotText>;
 
-/// The text of a file or a pipe. The error names the path and never quotes the content.
+/// Reads the text of a file or a pipe. The error names the path and never quotes the content.
 pub(crate) fn read(path: impl AsRef<Path>, decode: Decoder) -> Result<String, String> {
     let path = path.as_ref();
     read_unnamed(path, decode).map_err(|why| format!("cannot read {}: {why}", path.display()))
 }
 
-/// As [`read`], with only the cause as the error, for a path that may be a misplaced secret.
+/// Like [`read`], but the error omits the path, because the path may be a secret that was given by mistake.
 pub(crate) fn read_unnamed(path: &Path, decode: Decoder) -> Result<String, String> {
     read_all(File::open(path).map_err(|error| error.to_string())?, decode)
 }
 
-/// As [`read`], for standard input, which may be a socket that has no path.
+/// Like [`read`], but for standard input, which may be a socket that has no path.
 pub(crate) fn read_standard_input(decode: Decoder) -> Result<String, String> {
     read_all(std::io::stdin(), decode).map_err(|why| format!("cannot read standard input: {why}"))
 }

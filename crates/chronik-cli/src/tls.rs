@@ -1,6 +1,6 @@
 //! `chronik tls init`: creates a CA, and certificates for nodes and clients.
 //!
-//! No file is ever overwritten. A directory that has the CA already gets further certificates from it.
+//! No file is ever overwritten. If the directory already has a CA, that CA issues the new certificates.
 
 mod authority;
 
@@ -67,7 +67,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     output::result(args, &json, report(&dir, &files).trim_end())
 }
 
-/// Makes all files in memory, so that a refusal leaves none behind.
+/// Builds all files in memory first, so that a rejected argument leaves no file behind.
 fn plan(dir: &Path, args: &ArgMatches) -> Result<Vec<NewFile>, String> {
     let values = |name| {
         args.get_many::<String>(name)
@@ -148,7 +148,7 @@ fn plan(dir: &Path, args: &ArgMatches) -> Result<Vec<NewFile>, String> {
     Ok(files)
 }
 
-/// A host as a certificate names it.
+/// Validates a host, and returns it in the form that a certificate uses.
 fn host(text: &str) -> Result<String, String> {
     let bare = text.trim_start_matches('[').trim_end_matches(']');
     let name = bare.strip_prefix("*.").unwrap_or(bare);
@@ -179,7 +179,7 @@ fn write_all(dir: &Path, files: &[NewFile]) -> Result<(), String> {
         });
         if let Err(error) = written {
             for path in created {
-                // The first error is the one to report.
+                // A failed removal is ignored, because the write error is the one to report.
                 let _ = std::fs::remove_file(path);
             }
             return Err(format!("cannot write {}: {error}", file.path.display()));
@@ -188,7 +188,7 @@ fn write_all(dir: &Path, files: &[NewFile]) -> Result<(), String> {
     Ok(())
 }
 
-/// The files, and the settings that use them.
+/// Returns the text that lists the created files and the settings that use them.
 fn report(dir: &Path, files: &[NewFile]) -> String {
     let name = |file: &NewFile| {
         file.path

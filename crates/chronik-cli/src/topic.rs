@@ -1,6 +1,6 @@
 //! `chronik topic create|list|describe|alter|trim|salvage|delete`.
 //!
-//! Absent: naming the replicas (`chronik cluster reassign`), and settings of anything but topics.
+//! Absent: assigning replicas explicitly (see `chronik cluster reassign`), and settings of resources other than topics.
 
 pub(crate) mod backup;
 mod describe;
@@ -99,7 +99,8 @@ fn create_command() -> Command {
 }
 
 fn alter_command() -> Command {
-    // A refused change of the replication factor must not leave another change behind.
+    // These options conflict with `--replication-factor`, so that a rejected change of the replication factor does not
+    // leave another change applied.
     const OTHER_CHANGES: [&str; 3] = ["partitions", "config", "delete-config"];
     let [dry_run, waits @ ..] = operate::move_options();
     Command::new("alter")
@@ -333,7 +334,8 @@ async fn alter(args: &ArgMatches) -> Outcome {
     }
     let mut warnings = remarks(Scope::Topic, &changes);
     warnings.extend(guard::before_settings(args, &client, &target, &changes).await?);
-    // Settings first: they are refused as a whole, and more partitions cannot be taken back.
+    // The settings are changed first, because they are rejected as a whole, and added partitions cannot be removed
+    // again.
     if !changes.is_empty() {
         client
             .alter_topic_configs(&topic, &changes)
@@ -357,7 +359,7 @@ async fn delete(args: &ArgMatches) -> Outcome {
         .get_many::<String>("NAME")
         .expect("clap requires a name");
     let client = cluster::connect(args).await?;
-    // The cluster protects `_schemas` only while the registry owns it.
+    // `_schemas` is added here, because the cluster protects it only while the registry owns it.
     let lost_with =
         |name: &str| lost_with(name).or_else(|| (name == "_schemas").then_some("all schemas"));
     let is_allowed = |name: &&String| lost_with(name).is_none() || args.get_flag("force");

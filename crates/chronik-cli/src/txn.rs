@@ -1,6 +1,6 @@
 //! `chronik txn list|describe|find-hanging|abort`.
 //!
-//! Absent: writing transactions; `chronik produce` writes without them.
+//! Absent: writing transactions. `chronik produce` does not use transactions.
 
 mod abort;
 mod hanging;
@@ -164,7 +164,8 @@ async fn existing(client: &Client, id: &str) -> Result<DescribedTransaction, Fai
     })
 }
 
-/// Where the transaction starts in each partition that has records of it. Empty if a leader fails.
+/// Returns the transaction's first offset in each partition that has records of it. The map is empty if a request to a
+/// leader fails.
 async fn start_offsets(
     client: &Client,
     described: &DescribedTransaction,

@@ -90,7 +90,8 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     }
 }
 
-/// Accepts a principal too: a user named `User:alice` would never be the one that is meant.
+/// Parses a user name. A principal such as `User:alice` is accepted too, because a user literally named `User:alice` is
+/// never intended.
 pub(crate) fn parse_name(text: &str) -> Result<String, &'static str> {
     match text.strip_prefix("User:").unwrap_or(text) {
         "" => Err("the name is empty"),
@@ -102,7 +103,7 @@ pub(crate) fn parse_name(text: &str) -> Result<String, &'static str> {
 struct User {
     client: Client,
     name: String,
-    /// Empty if the user does not exist.
+    /// The user's credentials. Empty if the user does not exist.
     credentials: ScramCredentials,
 }
 
@@ -125,7 +126,7 @@ impl User {
         ))
     }
 
-    /// Orders the credentials so that the one of this command's own login changes last: a broker may
+    /// Orders the mechanisms so that the credential used by this command's own login changes last, because a broker may
     /// close the connections that logged in with it.
     fn in_order(&self, mut mechanisms: Vec<ScramMechanism>) -> Vec<ScramMechanism> {
         let login = self.client.options().connection.security.sasl.as_ref();
@@ -135,7 +136,7 @@ impl User {
         mechanisms
     }
 
-    /// The mechanisms of `--mechanism`, or else `default`.
+    /// Returns the mechanisms given with `--mechanism`, or else `default`.
     fn chosen(&self, args: &ArgMatches, default: Vec<ScramMechanism>) -> Vec<ScramMechanism> {
         self.in_order(match args.get_many::<String>("mechanism") {
             Some(names) => names
@@ -154,7 +155,8 @@ impl User {
         let had_both = self.credentials.len() > 1;
         let mut chosen = self.chosen(args, default);
         let login = self.client.options().connection.security.sasl.as_ref();
-        // With PLAIN alone the login uses SHA-512, which a change of SHA-256 would delete.
+        // Change SHA-512 first. If only PLAIN is enabled, the login uses the SHA-512 credential, which a change of the
+        // SHA-256 credential would delete.
         if login.is_some_and(|sasl| sasl.mechanism() == "PLAIN") && !self.credentials.is_empty() {
             chosen.reverse();
         }
@@ -177,8 +179,9 @@ impl User {
         Ok(())
     }
 
-    /// A new password deletes the credential of a disabled mechanism; this sets it again if it is `chosen`.
-    /// A failure is no error: the password has changed, and it may have been that of this command's login.
+    /// Setting a new password deletes the credential of a disabled mechanism. This sets that credential again if its
+    /// mechanism is in `chosen`. A failure is ignored, because the password has already changed, and it may have been
+    /// the password of this command's own login.
     async fn restore(&mut self, chosen: &[ScramMechanism], password: &Secret) {
         let Ok(mut users) = self.client.users().await else {
             return;
@@ -261,7 +264,7 @@ async fn delete(args: &ArgMatches) -> Outcome {
     )?;
     for (index, mechanism) in user.chosen(args, user.mechanisms()).into_iter().enumerate() {
         match user.client.delete_credential(&name, mechanism).await {
-            // The credential of a disabled mechanism goes with the other one.
+            // The credential of a disabled mechanism was already deleted together with the other credential.
             Err(error) if index > 0 && error.code() == Some(ErrorCode::ResourceNotFound) => {}
             deleted => deleted.map_err(explain)?,
         }

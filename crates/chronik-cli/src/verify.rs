@@ -1,6 +1,6 @@
 //! `chronik verify`: runs the clients of `chronik-verify` on a temporary topic and prints the verdict.
 //!
-//! The first signal ends the duration early and still leads to a verdict; a second abandons the run.
+//! The first signal ends the writing phase early and still leads to a verdict. A second signal abandons the run.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,8 @@ use crate::progress::ProgressLine;
 use crate::signals::Signals;
 use crate::{failure, os, usage};
 
-/// The history is kept in memory, and checking it takes several hundred bytes per operation.
+/// The limit on the operations of a run. The history is kept in memory, and checking it takes several hundred bytes per
+/// operation.
 const OPERATIONS_MAX: f64 = 10e6;
 
 pub(crate) fn command() -> Command {
@@ -100,7 +101,8 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
             "--transactions runs only classic groups: drop --group-protocol and --share-groups",
         ));
     }
-    // A group that processes a record also records its output, the output's send and its read.
+    // With transactions, a group that processes a record also adds its output, the send of the output and the read of
+    // the output to the history.
     let per_group = if options.transactions.is_some() { 5 } else { 1 };
     let per_second = f64::from(options.rate)
         * f64::from(options.groups * per_group + options.share_groups * 3 + 2)
@@ -112,7 +114,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         )));
     }
     let history_file = ResultFile::open(args, "history")?;
-    // With the lower limit, a connection that cannot be opened reports its own error.
+    // A failure to raise the limit is ignored, because a connection that cannot be opened reports its own error.
     let _ = os::raise_open_files();
     cluster::run(async {
         let (verdict, history) = Box::pin(verify(args, &target, options)).await?;

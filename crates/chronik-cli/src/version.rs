@@ -9,7 +9,7 @@ use crate::output::{json_flag, result};
 #[derive(Serialize)]
 struct Version<'a> {
     version: &'a str,
-    /// With the commit, the Kafka protocol and the disk format.
+    /// The version together with the commit, the Kafka protocol and the disk format.
     description: &'a str,
 }
 

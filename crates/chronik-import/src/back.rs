@@ -1,11 +1,12 @@
-//! Copies the committed records since the promotion back to the source, and translates the groups' offsets.
+//! Reverses a migration: copies the records committed since the promotion back to the source, and translates the
+//! groups' offsets.
 //!
 //! ```text
 //! wait for the target's clients ─► compare every partition ─► write the rest ─► offsets ─► check
 //! ```
-//! Keeps: nothing is written unless all that the source has gained since the promotion is the beginning of what
-//! the target has gained. So a second run resumes without any state of its own, and other writes are found.
-//! Absent: resuming after retention or compaction has removed, at the target, a record that was copied back.
+//! Invariant: nothing is written unless the source's records since the promotion are a prefix of the target's records
+//! since the promotion. So a second run resumes without any stored state, and writes by other producers are detected.
+//! Absent: resuming after retention or compaction at the target has removed a record that was already copied back.
 
 mod deleted;
 mod partition;
@@ -34,16 +35,16 @@ const PARTITIONS_AT_ONCE: usize = 16;
 const UNDONE: &str = "nothing was copied back";
 const BATCH_LIMIT: &str = "max.message.bytes";
 
-/// What a way back has done.
+/// The result of copying back to the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Returned {
-    /// The topics that the source now has whole.
+    /// The topics whose records the source now has completely.
     pub topics: Vec<String>,
     /// The records that this run has written.
     pub records: u64,
-    /// Those that earlier runs had written.
+    /// The records that earlier runs had written.
     pub earlier_records: u64,
-    /// The groups that have offsets of the topics.
+    /// The groups that have offsets for these topics.
     pub groups: Vec<String>,
 }
 
@@ -52,7 +53,7 @@ fn refusal(reason: impl std::fmt::Display) -> Error {
 }
 
 impl Migration<'_> {
-    /// Returns once the source has the records and the groups' offsets.
+    /// Copies the selected topics back, and returns once the source has the records and the groups' offsets.
     pub async fn back(
         &self,
         selection: &Selection,
@@ -109,7 +110,8 @@ impl Migration<'_> {
         })
     }
 
-    /// The selected topics that were promoted. The source still has all of the others.
+    /// Returns the selected topics that were promoted. The other topics need no copying back, because the source still
+    /// has all their records.
     async fn promoted_topics(&self, selection: &Selection) -> Result<Vec<Arc<TopicCopy>>, Error> {
         let originals = self
             .source
@@ -174,7 +176,7 @@ impl Migration<'_> {
         }
     }
 
-    /// Finds where each partition continues, or refuses all.
+    /// Finds where each partition continues at the source. Fails as a whole if any partition cannot be continued.
     async fn compare(
         &self,
         pending: &Pending,
@@ -225,7 +227,7 @@ impl Migration<'_> {
         }
     }
 
-    /// Returns the number of records.
+    /// Writes the records that the source lacks, and returns their number.
     async fn write_rest(&self, pending: &Pending, returns: &mut [Return]) -> Result<u64, Error> {
         let trimmed = some_of(
             returns

@@ -1,4 +1,5 @@
-//! Compares the settings of both clusters' brokers that a client can notice. One broker speaks for each cluster.
+//! Compares those broker settings of the two clusters that a client can notice. Each cluster's settings are read from
+//! one of its brokers.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use crate::endpoint::Endpoint;
 use crate::finding::Finding;
 use crate::settings;
 
-/// The names, or their beginnings.
+/// The names, or name prefixes, of the settings that a client can notice.
 const NOTICED: [&str; 33] = [
     "auto.create.topics.enable",
     "compression.",
@@ -46,7 +47,7 @@ const NOTICED: [&str; 33] = [
     "transactional.id.expiration.ms",
     "unclean.leader.election.enable",
 ];
-/// Among those, the ones that only tune the brokers.
+/// The prefixes within `NOTICED` of settings that only tune the brokers, which clients cannot notice.
 const UNNOTICED: [&str; 4] = [
     "group.coordinator.append",
     "group.coordinator.cached",
@@ -54,7 +55,7 @@ const UNNOTICED: [&str; 4] = [
     "group.coordinator.background",
 ];
 
-/// Among those, the defaults of topics' settings.
+/// The prefixes within `NOTICED` of settings that are defaults for topic settings.
 const TOPIC_DEFAULTS: [&str; 5] = [
     "compression.",
     "log.",
@@ -94,7 +95,8 @@ fn is_noticed(name: &str) -> bool {
     NOTICED.iter().any(begins) && !UNNOTICED.iter().any(begins)
 }
 
-/// `target` is `None` if there is none yet. Where both have their defaults, only a stricter one counts.
+/// Returns findings for the settings that differ. `target` is `None` if there is no target yet. If both clusters use
+/// their default for a setting, a difference counts only if the target's value is stricter.
 fn compare(source: &[ConfigEntry], target: Option<&[ConfigEntry]>) -> Vec<Finding> {
     let mut changes = BTreeMap::<(Effect, &str), Vec<String>>::new();
     for entry in source.iter().filter(|entry| is_noticed(&entry.name)) {

@@ -1,8 +1,9 @@
 //! Surveys both clusters, and names each topic, partition, setting and group that differs: for `promote`, `verify`
 //! and `status`.
 //!
-//! Keeps: nothing is changed, and what could not be compared is a finding too. A blocker is something that the target
-//! lacks and will not get by itself. Absent: the records, which `verify` compares.
+//! Invariant: nothing is changed, and anything that could not be compared is reported as a finding too. A blocker is a
+//! finding about something that the target lacks and will not get automatically. Absent: comparing the records, which
+//! `verify` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,14 +28,15 @@ use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy, count};
 use crate::topics::replication_factor;
 use crate::{brokers, settings};
 
-/// For each part that a broker which is down would hold up.
+/// The timeout for each part of the comparison that could hang on a broker that is down.
 const PATIENCE: Duration = Duration::from_secs(20);
 const REQUESTS_AT_ONCE: usize = 8;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
     pub(crate) has_groups: bool,
-    /// The topics that were promoted just now, sorted. Then no other may still be importing.
+    /// The topics that this run has just promoted, sorted. If it is set, any other selected topic that is still
+    /// importing is a blocker.
     pub(crate) promoted: Option<&'a [String]>,
 }
 
@@ -53,12 +55,12 @@ impl Scope<'_> {
     }
 }
 
-/// A topic of the source without a copy.
+/// A topic of the source that has no copy at the target.
 #[derive(Debug)]
 pub(crate) struct Uncopied {
     pub(crate) name: String,
     pub(crate) partitions: i32,
-    /// Whether the target has another topic of its name.
+    /// Whether the target has an unrelated topic with the same name.
     pub(crate) is_taken: bool,
 }
 
@@ -66,14 +68,15 @@ pub(crate) struct Uncopied {
 pub(crate) struct Comparison {
     pub(crate) copies: Vec<Arc<TopicCopy>>,
     pub(crate) uncopied: Vec<Uncopied>,
-    /// The copies with a partition that cannot go on.
+    /// The copies that have a partition whose copying cannot continue.
     pub(crate) stopped: BTreeSet<String>,
-    /// Blockers first.
+    /// All findings, with the blockers first.
     pub(crate) findings: Vec<Finding>,
 }
 
 impl Migration<'_> {
-    /// Warns of how the clusters differ beside their records. Returns all findings, and the blockers as a text.
+    /// Warns of the differences between the clusters, apart from their records. Returns all findings, and the blockers
+    /// as text.
     pub async fn compare_clusters(
         &self,
         selection: &Selection,
@@ -86,7 +89,7 @@ impl Migration<'_> {
     }
 }
 
-/// Fails for a named topic that neither cluster has.
+/// Compares the two clusters. Fails if a named topic exists in neither cluster.
 pub(crate) async fn compare(
     source: &Endpoint,
     target: &Endpoint,
@@ -152,7 +155,7 @@ pub(crate) async fn compare(
     comparison.stopped = blocked
         .filter_map(|name| Some(name.rsplit_once('-')?.0.to_owned()))
         .collect_btree();
-    // A setting of the brokers can still be changed afterwards.
+    // Broker settings do not block here, because they can still be changed afterwards.
     let brokers = brokers.into_iter().map(|finding| Finding {
         is_blocker: false,
         ..finding
@@ -282,7 +285,7 @@ impl Comparison {
     }
 }
 
-/// One finding for each text.
+/// Groups `(text, name)` pairs into one finding for each distinct text.
 fn grouped(kind: &'static str, found: impl IntoIterator<Item = (String, String)>) -> Vec<Finding> {
     let mut by_text = BTreeMap::<String, Vec<String>>::new();
     for (text, name) in found {
@@ -294,7 +297,7 @@ fn grouped(kind: &'static str, found: impl IntoIterator<Item = (String, String)>
     .collect()
 }
 
-/// The names of the blockers are partitions.
+/// Finds the partitions whose copying cannot continue. The `names` of each blocker in the result are partition names.
 async fn find_stopped(
     source: &Endpoint,
     target: &Endpoint,
@@ -450,7 +453,8 @@ async fn compare_groups(
                 _ if copy.is_promoted() => {
                     "these groups are further at the source, and will read some records again"
                 }
-                // The promotion brings share groups, and a group that runs is always a little ahead.
+                // Not a finding: the offsets of share groups are copied at the promotion, and a running group is always
+                // slightly ahead at the source.
                 (_, ours)
                     if group.is_some_and(|group| {
                         group.is_share_group() || (has_members(group) && ours.is_some())

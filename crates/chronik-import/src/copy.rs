@@ -1,13 +1,13 @@
-//! Copies partitions, and then follows them.
+//! Copies partitions from the source to the target, and then keeps copying their new records.
 //!
 //! ```text
 //! waiting ─► locating ─► active ─► finished
 //!    ▲──────────┴──────────┴─ a transient fault
 //! ```
-//! The active partitions of one source broker form a lane. A lane has one Fetch in flight and the imports
-//! of at most two earlier ones, so memory does not depend on the number of partitions. Each import names
-//! the end that it expects, so a repeated or overtaken one changes nothing. A leader of the target that
-//! hangs holds up its lanes until their requests time out.
+//! The active partitions of one source broker form a lane. A lane has at most one Fetch in flight, plus the
+//! imports of at most two earlier responses, so memory does not depend on the number of partitions. Each import
+//! carries the end offset that it expects, so a repeated or reordered import changes nothing. If a leader at the
+//! target hangs, the lanes that import to it stall until their requests time out.
 
 mod check;
 mod cursor;
@@ -36,13 +36,14 @@ use locate::{Located, locate};
 use progress::Meter;
 pub use progress::{CopyReport, StoppedPartition};
 
-/// The Fetch responses that a lane holds or waits for.
+/// The maximum number of Fetch responses that a lane holds or waits for.
 const RESPONSES_PER_LANE: usize = 3;
-/// One response of each lane together, and the bounds of a single one.
+/// The total size of one Fetch response from every lane. `RESPONSE_BYTES` bounds the size of a single response.
 const ROUND_BYTES: i32 = 12 << 20;
 const RESPONSE_BYTES: std::ops::RangeInclusive<i32> = 512 << 10..=4 << 20;
 const FETCH_WAIT: Duration = Duration::from_millis(200);
-/// The pause of a lane that has caught up. A Fetch costs the source time for each partition.
+/// The minimum pause between the fetches of a lane that has caught up. The pause grows with the number of partitions,
+/// because a Fetch costs the source time for each partition.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_PER_PARTITION: Duration = Duration::from_micros(20);
 const TICK: Duration = Duration::from_millis(50);
@@ -51,22 +52,24 @@ const RETRY_WAIT_MAX: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a topic may be unknown before it counts as deleted.
 const MISSING_PATIENCE: Duration = Duration::from_secs(10);
-/// A copy that has an end gives a partition up after this long and this many faults. The time alone
-/// could pass while the partition waits for its turn.
+/// With [`Until::CaughtUp`], a partition is given up after it has failed for this long and at least `FAULTS_MIN` times.
+/// Time alone is not enough, because it could pass while the partition waits for its turn.
 const PATIENCE: Duration = Duration::from_secs(60);
 const FAULTS_MIN: u32 = 5;
-/// A missing right or a failed login ends a copy after this long, unless it waits for rights without a limit.
+/// How long a missing permission or a failed login is retried before the copy stops. With [`Until::Promoted`], a
+/// missing permission is retried without a limit.
 const REFUSAL_PATIENCE: Duration = Duration::from_secs(10);
-/// Each attempt is a line in the other cluster's audit log.
+/// The range of the backoff after a missing permission or a failed login. It is long because each attempt adds a line
+/// to the other cluster's audit log.
 const REFUSAL_WAITS: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(500)..=Duration::from_secs(30);
 
 /// When a copy ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
-    /// Once it has what the source had at the start.
+    /// The copy ends once the target has all the records that the source had at the start.
     CaughtUp,
-    /// Once all topics are promoted. Faults that can pass are retried without a limit.
+    /// The copy ends once all topics are promoted. Transient faults are retried without a limit.
     Promoted,
 }
 
@@ -81,21 +84,22 @@ enum State {
     CaughtUp,
     Promoted,
     Stopped(String),
-    /// Its copy was deleted.
+    /// The partition's topic was deleted at the target.
     Removed,
 }
 
-/// A change of what a running copy copies.
+/// A change to the set of partitions of a running copy.
 #[derive(Debug)]
 pub(crate) enum Change {
     Add(Vec<Partition>),
-    /// The partitions of the target's topic with this id.
+    /// Removes the partitions of the target's topic with this id.
     Remove(TopicId),
-    /// The source has the originals of these copies, also of those that have stopped because it did not know them.
+    /// The source still has the originals of these target topics, so partitions that stopped because the source
+    /// reported their topic as unknown are resumed.
     Resume(BTreeSet<TopicId>),
 }
 
-/// The changes that a copy has not taken yet.
+/// The changes that a running copy has not applied yet.
 pub(crate) type Changes = Rc<RefCell<Vec<Change>>>;
 
 /// The faults of a partition since its last progress.
@@ -107,25 +111,25 @@ struct Trouble {
     cause: String,
 }
 
-/// One partition.
+/// The copy state of one partition.
 #[derive(Debug)]
 struct Slot {
     partition: Partition,
     state: State,
     cursor: Cursor,
-    /// Counts the departures from [`State::Active`], so that late responses are recognised.
+    /// Incremented when the slot leaves [`State::Active`], so that late responses are recognised.
     generation: u32,
     goal: Option<i64>,
     trouble: Option<Trouble>,
     missing_since: Option<Instant>,
     refused_since: Option<Instant>,
     probe_at: Instant,
-    /// What was fetched of it, for estimating the rest.
+    /// The bytes and offsets fetched so far, from which the remaining bytes are estimated.
     bytes: u64,
     offsets: u64,
-    /// The target has all that the source had at this time.
+    /// The target has all the records that the source had at this time.
     complete_at: Instant,
-    /// The next such time, and the source's end at it.
+    /// The next value of `complete_at`, and the source's end offset at that time, which the target must reach first.
     awaited: Option<(Instant, i64)>,
 }
 
@@ -164,20 +168,21 @@ impl Slot {
     }
 }
 
-/// A slot in one generation.
+/// A slot's index and generation, which identify the slot in a response.
 type Ticket = (usize, u32);
 
 #[derive(Debug)]
 struct Lane {
-    /// A partition that got records moves to the back, so that a full response starves none.
+    /// The partitions in fetch order. A partition that got records moves to the back, so that full responses starve no
+    /// partition.
     order: Vec<Ticket>,
     is_fetching: bool,
-    /// Responses whose imports are in flight.
+    /// The number of responses whose imports are in flight.
     importing: usize,
     not_before: Instant,
 }
 
-/// An import in flight: its slot, the end that it leads to, and its bytes.
+/// An import in flight: its slot, the end offset after the import, and its size in bytes.
 type Sent = (Ticket, i64, usize);
 type FetchResults = Vec<Result<Option<PartitionData>, ClientError>>;
 
@@ -187,11 +192,11 @@ enum Event {
     Imported(String, Vec<(Sent, Result<Imported, Fault>)>),
 }
 
-/// A running copy. Dropping [`Self::run`] stops it; [`Self::report`] then says how far it came.
+/// A running copy. Dropping the future of [`Self::run`] stops the copy; [`Self::report`] then returns its progress.
 pub(crate) struct Copier<'a> {
     migration: &'a Migration<'a>,
     until: Until,
-    /// Has its own connections, so that no other request waits behind a Fetch.
+    /// The client for Fetch requests. It has its own connections, so that no other request waits behind a Fetch.
     fetches: Client,
     slots: Vec<Slot>,
     lanes: BTreeMap<String, Lane>,
@@ -203,7 +208,7 @@ pub(crate) struct Copier<'a> {
 }
 
 impl<'a> Copier<'a> {
-    /// Sends no request yet.
+    /// Creates the copier without sending any request.
     pub(crate) fn new(
         migration: &'a Migration<'a>,
         topics: &[Arc<TopicCopy>],
@@ -225,7 +230,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Limits the bytes that are fetched from the source in a second.
+    /// Limits the bytes per second that are fetched from the source.
     pub(crate) fn limit_rate(&mut self, rate: u64) {
         self.throttle = Some(Throttle::new(rate, self.migration.source.clock.now()));
     }
@@ -259,12 +264,13 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// How far the copy has come.
+    /// Returns the progress of the copy.
     pub(crate) fn report(&self) -> CopyReport {
         (self.meter).report(self.migration.source.clock.now(), &self.slots)
     }
 
-    /// A copy whose topics were all deleted waits for new ones.
+    /// Whether all partitions are finished. A copy whose topics were all deleted is not finished, because it waits for
+    /// new topics.
     fn is_finished(&self) -> bool {
         let is_removed = |slot: &Slot| matches!(slot.state, State::Removed);
         self.slots.iter().all(Slot::is_finished)
@@ -352,7 +358,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Returns when to look again.
+    /// Starts a Fetch on every lane that is ready. Returns the time at which to call this again.
     fn start_fetches(&mut self, now: Instant) -> Instant {
         let lanes = self.lanes.values().filter(|lane| !lane.order.is_empty());
         let lanes = i32::try_from(lanes.count()).unwrap_or(i32::MAX).max(1);
@@ -461,7 +467,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// What to import of one partition of a response.
+    /// Processes one partition of a Fetch response, and returns the import to send, if any.
     fn take(
         &mut self,
         now: Instant,
@@ -516,7 +522,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Sends one request to each leader of the target.
+    /// Sends the imports, with one request to each leader of the target.
     fn send(&mut self, lane: String, imports: Vec<(Ticket, Import)>) {
         let mut by_leader: Vec<(&Connection, Vec<Sent>, Vec<_>)> = Vec::new();
         for (ticket, import) in imports {
@@ -610,7 +616,7 @@ impl<'a> Copier<'a> {
                 (text, refusal_wait)
             }
             Fault::Login(text) if is_patient => (text, refusal_wait),
-            // The command ends, so that a supervisor can start it with the new secret.
+            // All partitions stop and the command ends, so that a supervisor can restart it with the new secret.
             Fault::Login(text) => {
                 for slot in self.slots.iter_mut().filter(|slot| !slot.is_finished()) {
                     slot.missing_since = None;
@@ -639,7 +645,7 @@ impl<'a> Copier<'a> {
         slot.leave(State::Waiting(now + wait));
     }
 
-    /// One partition that refuses imports speaks for its topic.
+    /// Marks all partitions of a topic as promoted once any one of them has rejected an import because of a promotion.
     fn finish_promoted(&mut self) {
         if self.promoted.is_empty() {
             return;

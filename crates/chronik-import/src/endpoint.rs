@@ -1,6 +1,6 @@
-//! One of the two clusters, and requests to the leaders of many partitions at once.
+//! The source or the target cluster, with requests that go to the leaders of many partitions at once.
 //!
-//! Results keep the order of their partitions, and a leader that is down fails only its own.
+//! Results are in the order of the requested partitions. A leader that is down fails only its own partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl Endpoint {
         }
     }
 
-    /// A failed request to this cluster.
+    /// Wraps the error of a failed request to this cluster.
     pub(crate) const fn error(&self, error: ClientError) -> Error {
         match self.side {
             Side::Source => Error::Source(error),
@@ -66,7 +66,7 @@ impl Endpoint {
         partitions.iter().map(route).collect()
     }
 
-    /// Refuses a topic that has the name of the copied one, but another id.
+    /// Finds a partition's leader in `cluster`. Fails if the topic has the name of the copied topic, but another id.
     pub(crate) fn route(&self, cluster: &Cluster, partition: &Partition) -> Result<Route, Fault> {
         let topic = &partition.topic;
         let side = self.side;
@@ -86,7 +86,7 @@ impl Endpoint {
         })
     }
 
-    /// Calls `ask` once for each leader, all at the same time. It returns one result for each route.
+    /// Calls `request` once for each leader, concurrently. `request` returns one result for each route.
     pub(crate) async fn ask_leaders<A, T, F>(
         &self,
         asked: Results<(Route, A)>,
@@ -134,7 +134,7 @@ impl Endpoint {
             .collect()
     }
 
-    /// One offset of each partition; one attempt.
+    /// Lists one offset of each partition, without retries.
     pub(crate) async fn offsets(
         &self,
         routes: &Results<Route>,
@@ -152,7 +152,8 @@ impl Endpoint {
         listed.into_iter().map(offset).collect()
     }
 
-    /// The greatest timestamp of each partition that has a record and whose leader responds.
+    /// Returns the greatest timestamp of each partition, or `None` if the partition has no record or its leader does
+    /// not respond.
     pub(crate) async fn newest_times(&self, routes: &Results<Route>) -> Vec<Option<i64>> {
         let spec = OffsetSpec::MaxTimestamp;
         let isolation = IsolationLevel::ReadUncommitted;
@@ -176,7 +177,8 @@ impl Endpoint {
         self.ask_leaders(with_nothing(routes), ask).await
     }
 
-    /// The offsets of all these partitions, within the client's patience.
+    /// Returns the log start, last stable and end offsets of all these partitions, retrying until the client's retry
+    /// timeout.
     pub(crate) async fn bounds(&self, partitions: &[Partition]) -> Result<Vec<Bounds>, Error> {
         use IsolationLevel::{ReadCommitted, ReadUncommitted};
         let attempt = || async move {
@@ -196,7 +198,8 @@ impl Endpoint {
         self.until_all_succeed(partitions, attempt).await
     }
 
-    /// Repeats an attempt while its faults may pass, within the client's patience.
+    /// Repeats `attempt` until it succeeds for all partitions. Fails on a fault that is not transient, or at the
+    /// client's retry timeout.
     pub(crate) async fn until_all_succeed<T, F: Future<Output = Results<T>>>(
         &self,
         partitions: &[Partition],

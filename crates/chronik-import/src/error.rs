@@ -13,9 +13,9 @@ pub enum Error {
     Source(ClientError),
     /// A request to the target failed.
     Target(ClientError),
-    /// A name means several topics of a backup.
+    /// A topic name matches several topics of a backup.
     Ambiguous(Vec<ListedTopic>),
-    /// The cause and, where there is one, the remedy.
+    /// Any other failure, with its cause and, if there is one, the remedy.
     Failed(String),
 }
 

@@ -1,24 +1,24 @@
-//! Something that the operator of a move should know.
+//! A finding: something that the operator of a migration should know.
 
 use std::fmt;
 
 use chronik_types::words::some_of;
 
-/// A fact about some topics, users, groups or settings.
+/// A finding about some topics, users, groups or settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
-    /// What it is about: `topics`, `settings`, `brokers`, `groups`, `disk`, `rights`, `users` or `features`.
+    /// The category: `topics`, `settings`, `brokers`, `groups`, `disk`, `rights`, `users` or `features`.
     pub kind: &'static str,
-    /// Whether the move cannot succeed until it is mended.
+    /// Whether the migration cannot succeed until the problem is fixed.
     pub is_blocker: bool,
-    /// A sentence that the names complete.
+    /// The message. It is printed with `names` after it.
     pub text: String,
-    /// What it applies to; may be empty.
+    /// The names of the objects that the finding applies to; may be empty.
     pub names: Vec<String>,
 }
 
 impl Finding {
-    /// One without names.
+    /// Creates a finding without names.
     pub(crate) fn plain(kind: &'static str, text: impl Into<String>) -> Self {
         Self {
             kind,
@@ -28,7 +28,7 @@ impl Finding {
         }
     }
 
-    /// `None` if it applies to no name.
+    /// Creates a finding that does not block, or returns `None` if `names` is empty.
     pub(crate) fn note(
         kind: &'static str,
         text: impl Into<String>,

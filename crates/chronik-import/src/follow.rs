@@ -1,7 +1,8 @@
-//! A whole copy: the records, and beside them the source's new topics, settings, groups, ACLs and quotas.
+//! Runs a complete copy: the records, and in parallel the source's new topics, settings, groups, ACLs and quotas.
 //!
-//! Keeps: ACLs exist before the topics that are created after them, and no topic, ACL or quota is deleted at the target.
-//! The parts run one after the other, so a slow one delays the others. None of them delays the records.
+//! Invariants: the source's ACLs are copied before new topics are created, and no topic, ACL or quota is deleted at the
+//! target. The parts other than the records run one after the other, so a slow part delays the rest. None of them
+//! delays the records.
 
 mod offsets;
 mod security;
@@ -26,7 +27,7 @@ use offsets::{Offsets, Outcome};
 use security::Security;
 use topics::Topics;
 
-/// Settings are read in one of this many rounds, because the responses are large.
+/// The settings of all topics are read only once in this many rounds, because the responses are large.
 const ROUNDS_PER_SETTINGS: u64 = 6;
 const DELAYED_ROUNDS_MAX: u32 = 12;
 const DELAYED: &str =
@@ -35,28 +36,28 @@ const DELAYED: &str =
 /// How a copy behaves.
 #[derive(Clone, Copy, Debug)]
 pub struct CopyOptions {
-    /// For topics that have no copy yet.
+    /// The replication factor for topics that have no copy yet.
     pub replication_factor: Option<i16>,
-    /// When it ends.
+    /// When the copy ends.
     pub until: Until,
-    /// Whether a supervisor restarts it unattended. It then skips the topics that it cannot copy, repeats
-    /// retention settings that it has missed, and does nothing once all copies are promoted.
+    /// Whether a supervisor restarts the copy unattended. The copy then skips the topics that it cannot copy, applies
+    /// changes of retention settings that it has missed, and does nothing once all copies are promoted.
     pub is_service: bool,
-    /// The most bytes that are fetched in a second.
+    /// The maximum number of bytes fetched per second.
     pub rate: Option<u64>,
-    /// The pause between two looks at everything but the records.
+    /// The pause between two rounds that poll the source for everything except the records.
     pub interval: Duration,
     /// Whether the offsets of consumer groups are copied.
     pub brings_groups: bool,
-    /// Whether the start offsets of share groups are.
+    /// Whether the start offsets of share groups are copied.
     pub brings_share_groups: bool,
-    /// Whether all ACLs of the source are.
+    /// Whether all ACLs of the source are copied.
     pub brings_acls: bool,
-    /// Whether all quotas are.
+    /// Whether all quotas are copied.
     pub brings_quotas: bool,
 }
 
-/// Gives a warning once for as long as its cause lasts.
+/// Reports each warning only once for as long as its cause lasts.
 struct Warnings<'a> {
     observer: &'a dyn Observer,
     earlier: BTreeSet<String>,
@@ -90,7 +91,7 @@ struct Follower<'a> {
     warnings: Warnings<'a>,
     offsets: Offsets,
     groups_copied_at: Option<Timestamp>,
-    /// The rounds in a row in which a group's offsets were left for the next one.
+    /// The number of consecutive rounds that had to postpone some group's offsets to the next round.
     delayed_rounds: u32,
 }
 
@@ -121,7 +122,8 @@ impl Follower<'_> {
             if self.delayed_rounds >= DELAYED_ROUNDS_MAX {
                 self.warnings.add(DELAYED.to_owned());
             }
-            // A failure of the settings is found again only when all are read.
+            // Warnings are forgotten only after a round that reads all settings, because only such a round finds a
+            // failure of the settings again.
             if of_all {
                 self.warnings.end_round();
             }
@@ -133,7 +135,7 @@ impl Follower<'_> {
         }
     }
 
-    /// Returns false if another attempt may copy more.
+    /// Copies the groups' offsets. Returns false if another attempt may copy more.
     async fn copy_offsets(&mut self) -> bool {
         if !self.options.brings_groups {
             return true;
@@ -153,7 +155,8 @@ impl Follower<'_> {
         is_final
     }
 
-    /// The copy of the records already reports a cluster that is down.
+    /// Warns of a failed step. While following the source, retriable errors are ignored, because the record copier
+    /// already reports a cluster that is down.
     fn report(&mut self, undone: &str, result: Result<(), Error>) {
         let is_following = self.options.until == Until::Promoted;
         match result {
@@ -165,7 +168,7 @@ impl Follower<'_> {
     }
 }
 
-/// A running copy. Dropping [`Self::run`] stops it; [`Self::report`] then says how far it came.
+/// A running copy. Dropping the future of [`Self::run`] stops the copy; [`Self::report`] then returns its progress.
 pub struct CopyRun<'a> {
     copier: Copier<'a>,
     follower: Follower<'a>,
@@ -188,7 +191,7 @@ impl<'a> CopyRun<'a> {
         let if_absent = IfAbsent::Create(options.replication_factor);
         let resumes = options.is_service && !survey.copies.is_empty();
         if !resumes {
-            // A command that is refused changes nothing.
+            // Validate first, so that a rejected command changes nothing.
             refuse_unusable(&survey, &originals, if_absent)?;
         }
         let is_over = resumes && survey.copies.iter().all(TopicCopy::is_promoted);
@@ -244,12 +247,12 @@ impl<'a> CopyRun<'a> {
         }
     }
 
-    /// How far the records have come.
+    /// Returns the progress of copying the records.
     pub fn report(&self) -> CopyReport {
         self.copier.report()
     }
 
-    /// The names of the topics, including those that were added.
+    /// The names of the copied topics, including those that were added while the copy ran.
     pub fn topics(&self) -> Vec<String> {
         let copies = self.follower.topics.copies();
         copies.iter().map(|copy| copy.name.clone()).collect()

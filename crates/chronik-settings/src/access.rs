@@ -1,4 +1,4 @@
-//! What the listeners require of a client, and what the HTTP listener accepts as a consequence.
+//! What the Kafka listeners require of a client, and which logins the HTTP listener accepts as a consequence.
 //!
 //! HTTP accepts a password or a token only where a Kafka listener would accept it from the same client.
 
@@ -11,12 +11,12 @@ use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 pub(crate) const CLIENT_AUTH: &str = "ssl.client.auth";
 const TRUST_STORES: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
 
-/// What the connection shows of an HTTP client.
+/// What is known about an HTTP client from its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HttpClient {
-    /// Whether its address is not a loopback address.
+    /// Whether the client's address is not a loopback address.
     pub is_remote: bool,
-    /// Whether it has presented a certificate that the HTTP listener trusts.
+    /// Whether the client has presented a certificate that the HTTP listener trusts.
     pub has_certificate: bool,
 }
 
@@ -25,12 +25,12 @@ pub struct HttpClient {
 pub struct HttpLogin<'a> {
     /// The SASL listeners whose passwords and tokens are accepted.
     pub listeners: Vec<&'a str>,
-    /// Whether the certificate alone is a login.
+    /// Whether the certificate alone authenticates the client.
     pub accepts_certificate: bool,
 }
 
 impl NodeConfig {
-    /// Whether a client listener, the internal one or the HTTP one has TLS.
+    /// Whether a listener has TLS. It may be a client listener, the internal listener or the HTTP listener.
     pub fn has_tls(&self, listener: &str) -> bool {
         match listener {
             INTERNAL_LISTENER => self.internal_tls != InternalTls::Off,
@@ -46,7 +46,8 @@ impl NodeConfig {
         all.filter(|name| self.has_tls(name))
     }
 
-    /// `ssl.client.auth` of a listener. Where clients log in otherwise, it needs the listener's prefix.
+    /// The `ssl.client.auth` of a listener. On SASL and HTTP listeners, where clients have another way to log in, the
+    /// setting counts only if it has the listener's prefix.
     pub fn client_auth(&self, listener: &str) -> ClientAuth {
         let text = match listener == HTTP_LISTENER || self.protocol_of(listener).has_sasl() {
             true => self.listener_override(listener, CLIENT_AUTH),
@@ -69,7 +70,7 @@ impl NodeConfig {
         self.sasl.is_http_login_required || self.authorizer.is_some()
     }
 
-    /// The host names under which the HTTP listeners are served; `*` is any.
+    /// The host names under which the HTTP listeners are served. `*` matches any name.
     pub fn http_host_names(&self) -> Vec<String> {
         let listed = self.text("chronik.console.hosts").split(',').map(str::trim);
         let advertised = self.listeners.iter().map(|own| self.told_of(own));
@@ -93,7 +94,8 @@ impl NodeConfig {
             has_sasl(&own.name) || self.client_auth(&own.name) != ClientAuth::None
         };
         let mut reachable: Vec<_> = self.listeners.iter().filter(identifies).collect();
-        // A listener on loopback must not weaken what the others require of other machines.
+        // For a remote client, loopback listeners are ignored, so that they do not weaken what the other listeners
+        // require.
         if client.is_remote && reachable.iter().any(|own| !own.is_loopback()) {
             reachable.retain(|own| !own.is_loopback());
         }
@@ -111,8 +113,8 @@ impl NodeConfig {
         }
     }
 
-    /// Whether a certificate that the HTTP listener has verified counts for a client listener: both have
-    /// the same trust store, or the operator has chosen one for HTTP.
+    /// Whether a certificate that the HTTP listener has verified also counts for a client listener. It does if both
+    /// listeners have the same trust store, or if the operator has set a trust store specifically for HTTP.
     fn shares_trust_with_http(&self, listener: &str) -> bool {
         let is_chosen = |name: &&str| self.listener_override(HTTP_LISTENER, name).is_some();
         let is_same = |name: &&str| {
@@ -127,7 +129,8 @@ mod tests {
     use super::*;
     use crate::testing::resolve;
 
-    /// For a remote client without and with a certificate: the listeners, and `certificate`.
+    /// Returns the accepted logins of a remote client, first without and then with a certificate: the SASL listeners,
+    /// and the word `certificate` if a certificate alone suffices.
     fn logins(settings: &str) -> [String; 2] {
         let config = resolve(settings).unwrap();
         [false, true].map(|has_certificate| {

@@ -1,7 +1,7 @@
 //! `advertised.listeners` as a dynamic configuration of one broker.
 //!
-//! The stored value overrides the addresses in the broker's registration, listener by listener. Every
-//! node reads it from the image, so all of them advertise the same address.
+//! The stored value overrides the addresses in the broker's registration, listener by listener. Every node reads the
+//! value from the metadata image, so all nodes advertise the same address.
 
 use chronik_controller::{AlterConfigOp, ConfigResource, MetadataImage};
 use chronik_types::NodeId;
@@ -18,11 +18,11 @@ pub fn dynamic(image: &MetadataImage, node: NodeId, listener: &str) -> Option<En
     endpoints.find(|endpoint| endpoint.name == listener)
 }
 
-/// Validates a change for a broker with these listeners.
+/// Validates a change of `advertised.listeners` for a broker that has these listeners.
 pub fn check(op: &AlterConfigOp, listeners: &[Endpoint]) -> Result<(), String> {
     let text = match op {
         AlterConfigOp::Set(Some(text)) => text,
-        // The controller refuses a null value.
+        // A null value passes here, because the controller rejects it.
         AlterConfigOp::Set(None) | AlterConfigOp::Delete => return Ok(()),
         AlterConfigOp::Append(_) | AlterConfigOp::Subtract(_) => {
             return Err("set the whole list instead of appending or subtracting".to_owned());

@@ -28,7 +28,7 @@ pub(crate) const ALLOW_EVERYONE: Setting = plain(
     "Allow every client to use a resource that no ACL covers.",
 );
 
-/// `None` if authorization is off.
+/// Reads the authorizer's settings. Returns `None` if authorization is off.
 pub(crate) fn read(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, InvalidSetting> {
     let super_users = AuthorizerConfig::parse_super_users(read.text(SUPER_USERS.name));
     let super_users = super_users.map_err(|entry| {
@@ -50,8 +50,8 @@ pub(crate) fn read(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, Invali
     }
 }
 
-/// An empty variable is usually an unset shell variable, which must not turn the file's authorizer off.
-/// `given` is sorted by source.
+/// Returns an error if an empty environment variable would turn off an authorizer that is configured elsewhere, because
+/// such a variable usually comes from an unset shell variable. `given` is sorted by source.
 pub(crate) fn erased_authorizer(given: &[(String, String, Source)]) -> Option<InvalidSetting> {
     let mut values = given.iter().filter(|(name, ..)| name == CLASS_NAME.name);
     let (name, value, source) = values.next_back()?;

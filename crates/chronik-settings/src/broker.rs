@@ -1,7 +1,7 @@
-//! A broker's configurations as they take effect on this node: the dynamic ones of the metadata
-//! log over the node's own settings over the table.
+//! A broker's effective configuration on this node. Dynamic settings from the metadata log override the node's own
+//! settings, which override the defaults of the settings table.
 //!
-//! Read from the image each time, so that a change takes effect as soon as it is published.
+//! Values are read from the metadata image on every use, so that a change takes effect as soon as it is published.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::node_config::NodeConfig;
 use crate::node_config::sasl::ADMIN_USER;
 use crate::setting::Setting;
 
-/// The name is the same for topics and brokers.
+/// The name of the setting, which is the same for topics and brokers.
 pub const MIN_ISR: &str = "min.insync.replicas";
 
 /// A value's text, and where it came from.
@@ -47,11 +47,11 @@ pub struct ReplicationRates {
     pub follower: Option<u64>,
     /// `chronik.moves.bytes.per.second`; never 0.
     pub moves: Option<u64>,
-    /// Whether that is the default, and not an operator's choice.
+    /// Whether `moves` is the default rate, rather than one that an operator set.
     pub is_default_for_moves: bool,
 }
 
-/// What the controller's cluster operations obey.
+/// The settings of the controller's cluster operations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MoveSettings {
     /// `chronik.moves.concurrent.max`
@@ -62,7 +62,7 @@ pub struct MoveSettings {
     pub dead_after: Duration,
 }
 
-/// A node's settings together with the dynamic ones of an image.
+/// A node's own settings together with the dynamic settings of a metadata image.
 #[derive(Clone, Copy)]
 pub struct BrokerSettings<'a> {
     pub image: &'a MetadataImage,
@@ -70,7 +70,7 @@ pub struct BrokerSettings<'a> {
 }
 
 impl<'a> BrokerSettings<'a> {
-    /// Every value of a name that somebody set, the one that counts first.
+    /// Returns every value that is explicitly set for `name`, highest precedence first.
     pub fn given(self, name: &str) -> impl Iterator<Item = Effective<'a>> + use<'a> {
         let own = ConfigResource::Broker(self.config.node_id);
         let dynamic = |resource| self.image.config(resource, name);
@@ -87,16 +87,16 @@ impl<'a> BrokerSettings<'a> {
         })
     }
 
-    /// Those of [`Self::given`] that have an effect. The controller and all leaders must agree on the
-    /// settings of elections, so only their cluster-wide value applies.
+    /// Returns the values of [`Self::given`] that have an effect. The controller and all leaders must agree on the
+    /// settings that govern elections, so for these settings only the cluster-wide value applies.
     pub fn used(self, name: &str) -> impl Iterator<Item = Effective<'a>> + use<'a> {
         let is_cluster_wide = matches!(name, MIN_ISR | "unclean.leader.election.enable");
         let given = self.given(name);
         given.filter(move |found| !is_cluster_wide || found.origin == Origin::Cluster)
     }
 
-    /// What counts where nobody set anything: Kafka's default, or for what is ours to choose at
-    /// start the default of the node's own settings.
+    /// Returns the value that applies if `name` is not set. It is Kafka's default, except that settings which the node
+    /// reads at startup have the default of Chronik's own table.
     pub fn default(self, name: &str) -> Option<Effective<'a>> {
         let derived = match name {
             "default.replication.factor" => Some(self.automatic_replication_factor()),
@@ -115,7 +115,7 @@ impl<'a> BrokerSettings<'a> {
             Setting::by_name(name).filter(|_| row.is_none_or(|row| row.effect == Effect::AtStart));
         let value = match ours {
             Some(setting) if !setting.default.is_empty() => Some(setting.default),
-            // An empty list is a default; an unset value is not.
+            // An empty default in Chronik's table means "unset", unless Kafka's default is an empty list too.
             Some(_) => row
                 .and_then(|row| row.default)
                 .filter(|text| text.is_empty()),
@@ -127,7 +127,8 @@ impl<'a> BrokerSettings<'a> {
         })
     }
 
-    /// What the controller chooses now: the brokers and listed voters that are not draining, up to 3.
+    /// The replication factor that the controller would choose now: the number of brokers and listed voters that are
+    /// not draining, up to 3.
     fn automatic_replication_factor(self) -> &'static str {
         let voters = self.config.voters.iter().map(|voter| voter.node_id);
         let unregistered = voters.filter(|node| self.image.broker(*node).is_none());
@@ -140,7 +141,7 @@ impl<'a> BrokerSettings<'a> {
         }
     }
 
-    /// The value that counts.
+    /// Returns the effective value: the explicit value with the highest precedence, or else the default.
     pub fn value(self, name: &str) -> Option<Effective<'a>> {
         self.given(name).next().or_else(|| self.default(name))
     }
@@ -175,7 +176,7 @@ impl<'a> BrokerSettings<'a> {
     /// The settings of cluster operations. A value that an older release stored without checking it
     /// is skipped.
     pub fn moves(self) -> MoveSettings {
-        /// About ten years: longer times cannot be added to an instant.
+        /// The limit is about ten years, because a longer time cannot be added to an instant.
         const DEAD_MS_MAX: u64 = 10 * 365 * 86_400_000;
         let values = |name| self.given(name).chain(self.default(name));
         let positive = |name| {
@@ -194,7 +195,8 @@ impl<'a> BrokerSettings<'a> {
         }
     }
 
-    /// `chronik.remote.restore.window.ms`; `None` deletes nothing from the backup, as below its feature level.
+    /// `chronik.remote.restore.window.ms`. `None` means that nothing is deleted from the backup, which is also the case
+    /// below the setting's feature level.
     pub fn restore_window(self) -> Option<Duration> {
         let found = self.value("chronik.remote.restore.window.ms")?;
         let window = Duration::from_millis(found.value.trim().parse().ok()?);
@@ -216,8 +218,8 @@ impl<'a> BrokerSettings<'a> {
         found.is_none_or(|found| !found.value.trim().eq_ignore_ascii_case("false"))
     }
 
-    /// What the upkeep of this node's logs obeys. Kafka's bounds are wider than what makes sense:
-    /// the nearest value that does is taken.
+    /// The options for the maintenance of this node's logs. Kafka accepts values that make no sense, and such a value
+    /// is replaced by the nearest sensible one.
     pub fn log_maintenance(self) -> MaintenanceOptions {
         let default = MaintenanceOptions::default();
         let text = |name: &str| self.value(name).map_or("", |found| found.value.trim());
@@ -237,7 +239,7 @@ impl<'a> BrokerSettings<'a> {
                 .unwrap_or(default.producer_expiration_ms),
             cleaner_dedupe_bytes: dedupe_bytes
                 .map_or(default.cleaner_dedupe_bytes, |bytes| bytes.max(1024)),
-            // Without a pause the cleaner would do nothing but look.
+            // At least 1 ms, because without a backoff the cleaner would poll for work in a busy loop.
             cleaner_backoff: number("log.cleaner.backoff.ms")
                 .map_or(default.cleaner_backoff, |ms| {
                     Duration::from_millis(ms.max(1))
@@ -248,7 +250,7 @@ impl<'a> BrokerSettings<'a> {
     }
 }
 
-/// A rate as Kafka has it, which is a float; 0 is no limit.
+/// Converts a rate from Kafka's floating-point form. 0 means no limit.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

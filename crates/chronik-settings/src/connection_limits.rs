@@ -1,4 +1,4 @@
-//! The limits on a node's connections, as they take effect.
+//! The effective limits on a node's connections.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use crate::setting::Setting;
 /// The limits that a new connection on one listener must meet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectionLimits {
-    /// For all client listeners together.
+    /// The limits for all client listeners together.
     pub node: SharedLimits,
     pub listener: SharedLimits,
     per_ip: Option<u32>,
@@ -28,7 +28,7 @@ pub struct SharedLimits {
 }
 
 impl ConnectionLimits {
-    /// The most connections from this address.
+    /// Returns the maximum number of connections from this address.
     pub fn of_address(&self, address: IpAddr) -> Option<u32> {
         self.overrides.get(&address).copied().or(self.per_ip)
     }
@@ -68,7 +68,8 @@ impl BrokerSettings<'_> {
     }
 }
 
-/// The first value that is a number, unless that is Kafka's value for no limit.
+/// Returns the first value that is a number, or `None` if that number is `i32::MAX` or more, which is Kafka's value for
+/// no limit.
 fn first_limit<'a>(mut values: impl Iterator<Item = &'a str>) -> Option<u32> {
     let limit = values.find_map(|text| text.trim().parse::<u32>().ok());
     limit.filter(|limit| *limit < i32::MAX.cast_unsigned())

@@ -13,15 +13,15 @@ use crate::table::console::{PASSWORD, PASSWORD_FILE, SETTINGS, TRUSTSTORE, URL, 
 /// An external schema registry. It has no `Debug`, because it holds a password.
 #[derive(Clone)]
 pub struct ExternalRegistry {
-    /// Without credentials and a query.
+    /// The registry's URL, which has neither credentials nor a query.
     pub url: String,
-    /// If it is set, so is exactly one of the password and its file.
+    /// The user name. If it is set, exactly one of `password` and `password_file` is set too.
     pub user: Option<String>,
     /// `chronik.console.registry.password`
     pub password: Option<String>,
     /// `chronik.console.registry.password.file`
     pub password_file: Option<PathBuf>,
-    /// Verifies an `https` server.
+    /// The TLS settings with which an `https` server is verified.
     pub tls: TlsSettings,
 }
 
@@ -46,7 +46,7 @@ impl NodeConfig {
         (!path.is_empty()).then(|| Path::new(path))
     }
 
-    /// No error repeats the URL, which may hold a password.
+    /// Validates the settings of the external registry. No error quotes the URL, because it may contain a password.
     pub(crate) fn check_console_registry(&self) -> Result<(), InvalidSetting> {
         let refuse = |name, problem: &str| Err(self.invalid(name, problem));
         let url = self.text(URL);

@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-/// A named address. The host is a name or an IP address, without brackets; none is every address of
-/// the machine, in both families.
+/// A named address. The host is a name or an IP address, without brackets. An empty host means every address of the
+/// machine, both IPv4 and IPv6.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Endpoint {
     /// Listener name, `PLAINTEXT` unless given.
@@ -15,10 +15,10 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// Why a text is refused that should be an address.
+/// Why a text is not accepted as an address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum InvalidEndpoint {
-    /// It cannot be read.
+    /// The text cannot be parsed.
     NotAnAddress(String),
 }
 
@@ -38,10 +38,10 @@ impl std::error::Error for InvalidEndpoint {}
 impl Endpoint {
     /// The name of a listener that was not given one.
     pub const DEFAULT_NAME: &str = "PLAINTEXT";
-    /// Kafka's security protocols other than that.
+    /// The names of Kafka's security protocols other than `PLAINTEXT`.
     pub const SECURED_NAMES: [&str; 3] = ["SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
-    /// Reads one address.
+    /// Parses one address.
     pub fn parse(text: &str) -> Result<Self, InvalidEndpoint> {
         let invalid = || InvalidEndpoint::NotAnAddress(text.to_owned());
         let (name, address) = text
@@ -73,7 +73,7 @@ impl Endpoint {
         })
     }
 
-    /// `HOST:PORT` to hand to the resolver; a wildcard where the host is empty.
+    /// Returns `HOST:PORT` for the resolver. An empty host becomes the wildcard `[::]`.
     pub fn address(&self) -> String {
         match self.host.as_str() {
             "" => format!("[::]:{}", self.port),
@@ -82,7 +82,7 @@ impl Endpoint {
         }
     }
 
-    /// `NAME://HOST:PORT`, as Kafka writes it; a host that was left out stays so.
+    /// Returns `NAME://HOST:PORT`, as Kafka writes it. An empty host stays empty.
     pub fn named_address(&self) -> String {
         match self.host.as_str() {
             "" => format!("{}://:{}", self.name, self.port),
@@ -90,13 +90,13 @@ impl Endpoint {
         }
     }
 
-    /// Whether only this machine can reach it.
+    /// Whether only this machine can reach the address.
     pub fn is_loopback(&self) -> bool {
         let ip = self.host.parse::<std::net::IpAddr>();
         self.host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
     }
 
-    /// Whether it stands for every address of the machine.
+    /// Whether the host stands for every address of the machine.
     pub fn is_wildcard(&self) -> bool {
         matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
     }
@@ -108,7 +108,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Reads a comma-separated list; empty parts are skipped.
+/// Parses a comma-separated list of addresses. Empty parts are skipped.
 pub fn parse_endpoints(text: &str) -> Result<Vec<Endpoint>, InvalidEndpoint> {
     text.split(',')
         .map(str::trim)

@@ -1,4 +1,4 @@
-//! The ports of a node and what each requires, in words, for `chronik security check`.
+//! Describes the ports of a node and what each requires of a caller, for `chronik security check`.
 
 use chronik_tls::ClientAuth;
 
@@ -10,7 +10,7 @@ use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 const CERTIFICATE: &str = "a client certificate";
 const NOTHING: &str = "nothing";
 
-/// One way into a node.
+/// A listener, or a set of HTTP routes, through which a node can be reached.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EntryPoint {
     /// `kafka`, `internal` or `http`.
@@ -18,14 +18,14 @@ pub struct EntryPoint {
     /// A listener's name, or the HTTP routes.
     pub name: String,
     pub address: Endpoint,
-    /// Whether it refuses connections without TLS.
+    /// Whether the entry point refuses connections without TLS.
     pub is_encrypted: bool,
     /// What a caller must present.
     pub requires: String,
 }
 
 impl NodeConfig {
-    /// Every way into the node. `has_internal` says whether it listens for other nodes.
+    /// Returns all entry points of the node. `has_internal` is whether the node listens for other nodes.
     pub fn entry_points(&self, has_internal: bool) -> Vec<EntryPoint> {
         let clients = self.listeners.iter().map(|own| EntryPoint {
             kind: "kafka",
@@ -97,7 +97,7 @@ impl NodeConfig {
         }
     }
 
-    /// What the open routes require, and what the others do.
+    /// Returns what the open HTTP routes require, and what the routes behind the login require.
     fn required_of_http_clients(&self) -> (&'static str, String) {
         let open = match self.client_auth(HTTP_LISTENER) {
             ClientAuth::Required => CERTIFICATE,
@@ -142,7 +142,7 @@ impl NodeConfig {
         routes.into_iter().chain(console).map(entry).collect()
     }
 
-    /// The least that an HTTP client can log in with, one entry for each way.
+    /// Describes each way in which an HTTP client can log in, by the minimum that the client must present.
     pub(crate) fn http_logins(&self) -> Vec<String> {
         let secrets = |has_certificate| {
             let login = self.http_login(HttpClient {

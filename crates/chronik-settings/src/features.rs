@@ -1,11 +1,11 @@
-//! Feature levels: what this node supports and what a new cluster is finalised at (Kafka 4.4).
+//! Feature levels: the levels that this node supports, and the levels at which a new cluster is finalised (Kafka 4.4).
 //!
-//! Clients choose their protocols by these: a level is listed only when what it stands for works.
+//! Clients choose their protocols by these levels, so a level is listed only if the behaviour that it stands for works.
 
 use chronik_controller::{MetadataImage, SupportedFeature};
 use chronik_types::{ChronikVersion, GroupProtocol, TransactionVersion};
 
-/// A feature with the levels supported.
+/// A feature and its range of supported levels.
 pub struct Feature {
     pub name: &'static str,
     pub min: i16,
@@ -24,7 +24,7 @@ const METADATA_VERSION: &str = "metadata.version";
 /// 4.3-IV0, the highest `metadata.version` of a node below level 7 of `chronik.version`.
 const METADATA_BEFORE_GROUPS: i16 = 30;
 
-/// `metadata.version` goes from Kafka's 3.3-IV3 to 4.4-IV2, and changes nothing in Chronik.
+/// The supported features. `metadata.version` ranges from Kafka's 3.3-IV3 to 4.4-IV2, and has no effect in Chronik.
 pub const SUPPORTED: &[Feature] = &[
     Feature {
         name: ChronikVersion::NAME,
@@ -46,7 +46,7 @@ pub const SUPPORTED: &[Feature] = &[
     },
 ];
 
-/// The same, as a broker tells it.
+/// Returns the supported features in the form in which a broker advertises them.
 pub fn supported() -> Vec<SupportedFeature> {
     let feature = |feature: &Feature| SupportedFeature {
         name: feature.name.to_owned(),
@@ -64,7 +64,8 @@ pub fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
 }
 
 impl Feature {
-    /// The highest level that goes with a level of `chronik.version`; `None` if it must stay off.
+    /// Returns this feature's highest level that is compatible with a level of `chronik.version`, or `None` if the
+    /// feature must stay off.
     pub fn newest_at(&self, chronik: i16) -> Option<i16> {
         match self.name {
             ChronikVersion::NAME => Some(chronik),
@@ -78,7 +79,7 @@ impl Feature {
     }
 }
 
-/// Whether this node works at the levels of a cluster, which registers no other.
+/// Whether this node supports all finalised feature levels of a cluster. The cluster registers only nodes that do.
 pub fn suffice(image: &MetadataImage) -> bool {
     image.features().iter().all(|(name, level)| {
         let feature = SUPPORTED.iter().find(|feature| feature.name == name);

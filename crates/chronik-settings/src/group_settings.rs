@@ -1,4 +1,4 @@
-//! One group's settings as they take effect.
+//! The effective settings of one group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +36,8 @@ impl<'a> OfGroup<'a> {
         self.text(name).eq_ignore_ascii_case("true")
     }
 
-    /// The group's own value is kept within this node's limits, which may have changed since it was set.
+    /// Returns the value of a numeric configuration. The group's own value is clamped to this node's limits, which may
+    /// have changed since the value was set.
     pub fn number(&self, name: &str) -> u64 {
         let value = self.text(name).parse().unwrap_or(0);
         let is_own = self.own.is_some_and(|own| own.contains_key(name));

@@ -12,16 +12,16 @@ use self::table::{ASSIGNORS, MIGRATION_POLICY, PROTOCOLS};
 use crate::reader::Reader;
 use crate::setting::{InvalidSetting, Kind};
 
-/// A node's settings for the groups in which the coordinator assigns.
+/// A node's settings for the group types whose assignments the coordinator computes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupProtocolConfig {
-    /// Those of `group.coordinator.rebalance.protocols`; as in Kafka, share groups are always among them.
+    /// The protocols listed in `group.coordinator.rebalance.protocols`. As in Kafka, share groups are always enabled.
     pub enabled: Vec<GroupProtocol>,
     /// `group.consumer.assignors`: `uniform`, `range` or both.
     pub assignors: Vec<&'static str>,
-    /// Whether `group.consumer.migration.policy` allows the way to the consumer protocol.
+    /// Whether `group.consumer.migration.policy` allows a migration from the classic to the consumer protocol.
     pub may_upgrade: bool,
-    /// Whether it allows the way back.
+    /// Whether `group.consumer.migration.policy` allows a migration from the consumer to the classic protocol.
     pub may_downgrade: bool,
     /// The numeric settings, by name.
     pub numbers: BTreeMap<String, u64>,
@@ -60,7 +60,7 @@ impl GroupProtocolConfig {
         })
     }
 
-    /// A numeric setting of the table.
+    /// Returns the value of one of the numeric settings.
     pub fn count(&self, name: &str) -> usize {
         usize::try_from(self.numbers[name]).unwrap_or(usize::MAX)
     }

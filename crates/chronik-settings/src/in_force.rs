@@ -1,8 +1,8 @@
 //! The values that are in force, with their sources, as DescribeConfigs and CreateTopics report them.
 //!
-//! They differ from the configured ones where a node derives or caps a value, or where the cluster's
-//! value replaces the node's. A dynamic value is reported as it was set, so that a tool which reads it
-//! back finds no difference.
+//! Values in force differ from the configured values where a node derives or caps a value, or where the cluster's value
+//! replaces the node's. A dynamic value is reported as it was set, so that a tool which reads it back finds no
+//! difference.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,12 +13,12 @@ use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE, TopicName};
 use crate::broker::{BrokerSettings, Effective, MIN_ISR, Origin};
 use crate::topic::effective;
 
-/// What a node has derived from its settings and its machine at the start.
+/// The values that a node derived at startup from its settings and its machine.
 #[derive(Clone, Debug, Default)]
 pub struct Adjustments {
     /// The values that the node uses, by the names of their settings.
     pub values: BTreeMap<&'static str, String>,
-    /// The size at which the node rolls a segment whatever the topic says.
+    /// The size at which the node rolls a segment, even if the topic's setting is larger.
     pub segment_bytes_max: Option<u64>,
 }
 
@@ -39,7 +39,7 @@ impl<'a> From<Effective<'a>> for Value<'a> {
 }
 
 impl Value<'_> {
-    /// The same without ownership of the text.
+    /// Returns the value with its text borrowed.
     pub fn as_effective(&self) -> Effective<'_> {
         Effective {
             value: &self.text,
@@ -56,7 +56,7 @@ pub struct InForce<'a> {
 }
 
 impl<'a> InForce<'a> {
-    /// A setting of a topic with this replication factor; `None` for an unknown name.
+    /// Returns a setting of a topic whose replication factor is `replicas`, or `None` if the name is unknown.
     pub fn topic_setting(
         self,
         topic: &TopicName,
@@ -74,7 +74,7 @@ impl<'a> InForce<'a> {
         Some(Value { text, origin })
     }
 
-    /// A setting of this broker; `None` if it has no value.
+    /// Returns a setting of this broker, or `None` if it has no value.
     pub fn broker(self, name: &str) -> Option<Value<'a>> {
         let settings = self.settings;
         let found = settings
@@ -120,7 +120,7 @@ impl<'a> InForce<'a> {
             .unwrap_or(1)
     }
 
-    /// The replication factor of a topic, which is that of its first partition.
+    /// The replication factor of a topic, taken from its first partition.
     pub fn replicas_of(self, topic: &str) -> Option<usize> {
         let (_, first) = self.settings.image.topic(topic)?.partitions().next()?;
         Some(first.replication_factor())
@@ -133,7 +133,8 @@ impl<'a> InForce<'a> {
         Some(self.topic_setting(&topic, replicas, MIN_ISR)?.text)
     }
 
-    /// A setting that only applies when an internal topic is created.
+    /// Returns the partition count of an internal topic. The setting applies only when the topic is created, so an
+    /// existing topic's actual count is reported.
     fn partitions(self, name: &str, topic: &str) -> Option<Value<'a>> {
         match self.settings.image.topic(topic) {
             Some(topic) => Some(self.of_cluster(name, topic.partition_count().to_string().into())),
@@ -141,7 +142,7 @@ impl<'a> InForce<'a> {
         }
     }
 
-    /// A value that the cluster took once from the settings of some node, and has kept.
+    /// Wraps a value that the cluster took once from the settings of one of its nodes, and has kept since.
     fn of_cluster(self, name: &str, text: Cow<'a, str>) -> Value<'a> {
         let is_default = self.settings.config.given(name) != Some(&*text)
             && (self.settings.default(name)).is_some_and(|default| default.value == text);
@@ -161,7 +162,7 @@ impl<'a> InForce<'a> {
     }
 }
 
-/// `min.insync.replicas` of a topic with this replication factor, where nothing sets it.
+/// The default `min.insync.replicas` of a topic with this replication factor.
 pub fn default_min_isr(replicas: usize) -> &'static str {
     match effective_min_isr(None, replicas) {
         1 => "1",

@@ -1,15 +1,15 @@
-//! Topics that come to be without anybody creating them: what they are created with.
+//! The settings with which topics are created automatically.
 //!
-//! A client that asks for a name may bring its topic about (auto-creation); the topics that
-//! coordinators keep their state in have settings of their own, whoever asks first. How many replicas
-//! there can be is the controller's to say: it knows of nodes that have not registered yet.
+//! A client's request for an unknown topic may create it (auto-creation). The topics in which coordinators keep their
+//! state have their own settings, whichever request creates them. The replication factor is left to the controller,
+//! because it also knows the nodes that have not registered yet.
 
 use chronik_controller::CreatableTopic;
 pub use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 use crate::node_config::NodeConfig;
 
-/// What a topic of this name is created with.
+/// Returns the partitions and settings with which a topic of this name is created automatically.
 pub fn creatable(name: &str, config: &NodeConfig) -> CreatableTopic {
     let topic = CreatableTopic {
         name: name.to_owned(),

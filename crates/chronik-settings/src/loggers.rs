@@ -1,11 +1,11 @@
 //! The logger names that `chronik.log.level` accepts, and their former names.
 //!
-//! A logger is a module path, so a module that logs and moves gets a row in `MOVED`.
+//! A logger name is a module path, so a module that logs needs a row in `MOVED` when it is moved.
 
 /// The logger whose level applies where no more specific one is set.
 pub const ROOT_LOGGER: &str = "root";
 
-/// Crates that log; a module below one of them may be named too.
+/// The crates that log. A module within one of these crates is a valid logger name too.
 pub const LOGGERS: &[&str] = &[
     "chronik",
     "chronik_io",
@@ -17,7 +17,7 @@ pub const LOGGERS: &[&str] = &[
 
 const CRATE: &str = "chronik_server::";
 
-/// (former module, the module that has its log lines now), both below [`CRATE`].
+/// Pairs of a former module and the module that now writes its log lines. Both paths are relative to [`CRATE`].
 const MOVED: &[(&str, &str)] = &[
     ("api::fetch::read", "replica::partition::read"),
     ("api::produce", "listener::kafka"),
@@ -53,7 +53,7 @@ const MOVED: &[(&str, &str)] = &[
     ("upkeep", "tasks::partition_maintenance"),
 ];
 
-/// A log filter that also applies each former logger name in `filter` to the present loggers.
+/// Extends `filter` so that each directive with a former logger name also applies to the current loggers.
 #[must_use]
 pub fn with_logger_aliases(filter: &str) -> String {
     let mut named: Vec<(&str, &str)> = filter
@@ -61,7 +61,8 @@ pub fn with_logger_aliases(filter: &str) -> String {
         .filter_map(|directive| directive.trim().strip_prefix(CRATE))
         .map(|directive| directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len())))
         .collect();
-    // Of two directives for one logger the later wins: first the more specific, then a present name.
+    // The last directive for a logger wins. So aliases are sorted with the more specific last, and the original filter,
+    // with the current names, follows them.
     named.sort_by_key(|(name, _)| name.len());
     let aliases = named.into_iter().flat_map(|(name, level)| {
         present_names(name).map(move |present| format!("{CRATE}{present}{level},"))
@@ -69,7 +70,7 @@ pub fn with_logger_aliases(filter: &str) -> String {
     aliases.chain([filter.to_owned()]).collect()
 }
 
-/// The modules that `name` once covered and no longer does. A filter matches by prefix.
+/// Returns the current modules that `name` covered before they moved, and no longer covers. A filter matches by prefix.
 fn present_names(name: &str) -> impl Iterator<Item = String> {
     MOVED.iter().filter_map(move |(former, present)| {
         if former.starts_with(name) {

@@ -1,5 +1,5 @@
-//! What becomes of a name that somebody gave a value: why it does nothing here, what it is called
-//! instead, or which one was meant.
+//! Diagnoses setting names: why a setting has no effect in Chronik, what it is called instead, or which name was
+//! probably meant.
 //!
 //! Absent: the names themselves, which are in [`crate::table::SETTINGS`] and in Kafka's tables.
 
@@ -10,8 +10,8 @@ use chronik_controller::topic_config::{Effect, topic_config};
 use crate::setting::Setting;
 use crate::table::{SETTINGS, broker_setting_effect, is_kept_by_cluster};
 
-/// Settings that have another name here than in a broker's file: Kafka's name, ours, and by what a
-/// value is multiplied. Of several that mean the same, the earlier one wins.
+/// Settings whose name in Chronik differs from that in a Kafka broker's file: Kafka's name, Chronik's name, and the
+/// factor by which the value is multiplied. If several of them map to the same setting, the earlier one wins.
 pub const RENAMED: [(&str, &str, i64); 5] = [
     ("log.retention.minutes", "log.retention.ms", 60_000),
     ("log.retention.hours", "log.retention.ms", 3_600_000),
@@ -20,18 +20,18 @@ pub const RENAMED: [(&str, &str, i64); 5] = [
     ("broker.id", "node.id", 1),
 ];
 
-/// Whose configuration it is that a cluster keeps.
+/// The kind of resource that a configuration stored in the cluster belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scope {
-    /// A topic's.
+    /// A topic.
     Topic,
-    /// One broker's, or that of all.
+    /// One broker, or all brokers.
     Broker,
-    /// A group's.
+    /// A group.
     Group,
 }
 
-/// Why a configuration does nothing, although a cluster keeps it; `None` where it does something.
+/// Returns why a configuration has no effect although the cluster stores it, or `None` if it has an effect.
 pub fn without_effect(scope: Scope, name: &str) -> Option<String> {
     let effect = match scope {
         Scope::Topic => topic_config(name)?.effect(),
@@ -45,7 +45,8 @@ pub fn without_effect(scope: Scope, name: &str) -> Option<String> {
     }
 }
 
-/// Brokers keep what they do not know, as it may be a plug-in's.
+/// Returns the warning for an unknown broker setting. Brokers store unknown settings, because these may belong to a
+/// plug-in.
 fn unknown_to_brokers(name: &str) -> Option<String> {
     if Setting::by_name(name).is_some() {
         return None;
@@ -59,7 +60,7 @@ fn unknown_to_brokers(name: &str) -> Option<String> {
     })
 }
 
-/// What to do about a name that a node's own settings do not have.
+/// Returns advice on a name that is not one of a node's own settings.
 pub(crate) fn unknown_to_nodes(name: &str) -> String {
     if is_kept_by_cluster(name) {
         return format!(
@@ -69,7 +70,8 @@ pub(crate) fn unknown_to_nodes(name: &str) -> String {
     if let Some(reason) = broker_setting_effect(name) {
         return format!("has no effect in Chronik, remove it: {reason}");
     }
-    // The name in milliseconds would be bad advice for a value in hours.
+    // The aliases are candidates too, because suggesting the name in milliseconds would be bad advice for a value in
+    // hours.
     let aliases = RENAMED.iter().map(|(alias, ..)| *alias);
     let names = SETTINGS.iter().map(|setting| setting.name).chain(aliases);
     match nearest(name, names.filter(|other| *other != name)) {
@@ -78,7 +80,7 @@ pub(crate) fn unknown_to_nodes(name: &str) -> String {
     }
 }
 
-/// The most edits between what was written and what was meant.
+/// The maximum edit distance between a mistyped name and a suggestion.
 const EDITS_MAX: usize = 4;
 
 /// The name that was probably meant; `None` if all are too different.
@@ -89,7 +91,7 @@ pub fn nearest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> Opti
     of_like_length
         .map(|other| (strsim::levenshtein(other, name), other))
         .min()
-        // Any two short names are a few edits apart.
+        // The limit also depends on the length, because any two short names are only a few edits apart.
         .filter(|(edits, _)| *edits <= EDITS_MAX && edits * 3 <= name.len())
         .map(|(_, near)| near)
 }

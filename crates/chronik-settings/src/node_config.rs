@@ -1,4 +1,4 @@
-//! A node's settings after flags, environment, file and defaults were laid over each other.
+//! A node's settings, merged from flags, environment variables, the configuration file and the defaults.
 
 pub(crate) mod cluster;
 pub(crate) mod listeners;
@@ -31,7 +31,7 @@ use super::quotas::QuotaWindows;
 use crate::node_config::listeners::prefixed;
 use crate::reader::Reader;
 
-/// Typed settings, all checked.
+/// A node's typed and validated settings.
 #[derive(Clone)]
 pub struct NodeConfig {
     /// `log.dirs`
@@ -40,31 +40,32 @@ pub struct NodeConfig {
     pub listeners: Vec<Endpoint>,
     /// `advertised.listeners`, by name; may be empty.
     pub advertised: Vec<Endpoint>,
-    /// `chronik.http.listener`; none where the text is empty.
+    /// `chronik.http.listener`; `None` if the setting is empty.
     pub http: Option<Endpoint>,
-    /// `chronik.registry.listener`; none where the text is empty.
+    /// `chronik.registry.listener`; `None` if the setting is empty.
     pub registry: Option<Endpoint>,
-    /// `chronik.internal.listener`: opened only where there are other nodes.
+    /// `chronik.internal.listener`, which is opened only if there are other nodes.
     pub internal: Option<Endpoint>,
     /// `chronik.internal.tls`
     pub internal_tls: InternalTls,
     /// `chronik.http.tls`
     pub http_tls: bool,
-    /// `chronik.voters`: those that form a new cluster; empty for a node of its own. This node may be
-    /// missing where it is in a cluster already, or joins one.
+    /// `chronik.voters`: the nodes that form a new cluster; empty for a standalone node. The list may omit this node if
+    /// it is already in a cluster, or joins one.
     pub voters: Vec<Voter>,
     /// `chronik.form.with.majority`
     pub form_with_majority: bool,
-    /// `chronik.join`: addresses of nodes of a cluster that this one is to join, instead of forming
-    /// one.
+    /// `chronik.join`: addresses of nodes of an existing cluster, which this node joins instead of forming a new one.
     pub join: Vec<String>,
-    /// `chronik.cluster.secret`, or what [`Self::take_secret`] was given; empty on loopback only.
+    /// `chronik.cluster.secret`, or the secret passed to [`Self::take_secret`]. It may be empty only if the nodes
+    /// communicate over loopback.
     pub cluster_secret: Vec<u8>,
     /// `chronik.cluster.secret.file`, for the caller to read.
     pub cluster_secret_file: Option<PathBuf>,
-    /// `chronik.cluster.previous.secret`, or what [`Self::take_previous_secret`] was given; empty for `none`.
+    /// `chronik.cluster.previous.secret`, or the secret passed to [`Self::take_previous_secret`]. It is empty for the
+    /// value `none`.
     pub previous_cluster_secret: Option<Vec<u8>>,
-    /// The configuration file, if it contains a password, a key or the cluster secret. The caller sets it.
+    /// The configuration file, if it contains a password, a key or the cluster secret. The caller sets this field.
     pub file_with_secrets: Option<PathBuf>,
     /// `sasl.*`, `delegation.token.*` and `chronik.admin.*`
     pub sasl: SaslConfig,
@@ -74,17 +75,17 @@ pub struct NodeConfig {
     pub rack: Option<String>,
     /// `replica.selector.class`: whether consumers are sent to a replica of their own rack.
     pub read_by_rack: bool,
-    /// `chronik.durability`: the class of a cluster formed now.
+    /// `chronik.durability`: the default durability of a cluster that this node forms.
     pub durability: Durability,
     /// `num.partitions`
     pub num_partitions: i32,
-    /// `default.replication.factor`; `None` is up to three.
+    /// `default.replication.factor`; `None` means the number of brokers, up to three.
     pub default_replication_factor: Option<i16>,
     /// `broker.heartbeat.interval.ms` and `broker.session.timeout.ms`
     pub broker_sessions: SessionTiming,
     /// `chronik.quorum.round.trip.max.ms`
     pub quorum_round_trip_max: Duration,
-    /// `initial.broker.registration.timeout.ms`, only while another process runs as this node.
+    /// `initial.broker.registration.timeout.ms`. It applies only while another process is running with this node's id.
     pub registration_timeout: Duration,
     /// `replica.lag.time.max.ms`
     pub replica_lag_max: Duration,
@@ -108,11 +109,11 @@ pub struct NodeConfig {
     pub producer_check_interval: Duration,
     /// `socket.request.max.bytes`
     pub request_bytes_max: usize,
-    /// `socket.receive.buffer.bytes`; `None` leaves it to the kernel.
+    /// `socket.receive.buffer.bytes`; `None` lets the kernel choose the size.
     pub socket_receive_bytes: Option<usize>,
     /// `chronik.partitions.per.node.max`.
     pub partitions_per_node_max: usize,
-    /// `connections.max.idle.ms`; `None` never.
+    /// `connections.max.idle.ms`; `None` never closes an idle connection.
     pub connection_idle_max: Option<Duration>,
     /// `fetch.max.bytes`
     pub fetch_bytes_max: usize,
@@ -126,13 +127,13 @@ pub struct NodeConfig {
     pub telemetry_bytes_max: usize,
     /// `transaction.*` and `transactional.*`
     pub transactions: TransactionConfig,
-    /// `chronik.memory.budget.bytes`; `None` is chosen at start.
+    /// `chronik.memory.budget.bytes`; with `None`, the budget is chosen at startup.
     pub memory_budget_bytes: Option<usize>,
     /// `chronik.produce.pipeline.max`
     pub produce_pipeline_max: usize,
     /// `chronik.table.wait.max.ms`
     pub table_wait_max: Duration,
-    /// `chronik.old.reads.bytes.per.second`; `None` and 0 are no limit.
+    /// `chronik.old.reads.bytes.per.second`, the throttle of cold reads; `None` and 0 mean no limit.
     pub old_reads_bytes_per_second: Option<u64>,
     /// `chronik.remote.url`
     pub remote_url: Option<StoreUrl>,
@@ -144,7 +145,8 @@ pub struct NodeConfig {
     pub remote_instance_credentials: bool,
     /// `chronik.remote.upload.interval.ms`
     pub upload_interval: Duration,
-    /// The bytes of a full chunk of the backup, and the chunks of a page. Only the simulation sets them.
+    /// Overrides the size in bytes of a full backup chunk, and the number of chunks per page. Only the simulation sets
+    /// this field.
     pub backup_sizes: Option<(u64, usize)>,
     /// `chronik.scrub.bytes.per.second`; 0 turns the scrub off.
     pub scrub_bytes_per_second: u64,
@@ -164,14 +166,14 @@ pub struct NodeConfig {
     pub journal_burst_bytes_per_second: u64,
     /// `chronik.checkpoint.max.bytes`
     pub checkpoint_bytes_max: u64,
-    /// `chronik.disk.reserve.bytes`; `None` is chosen at start.
+    /// `chronik.disk.reserve.bytes`; with `None`, the reserve is chosen at startup.
     pub disk_reserve_bytes: Option<u64>,
-    /// When the metadata log makes snapshots. No setting has it: what suits one node suits all, and a
-    /// simulation wants more of them.
+    /// When the metadata log takes snapshots. There is no setting for this, because the same limits suit every node.
+    /// The simulation changes the field to get more snapshots.
     pub metadata_snapshots: SnapshotLimits,
-    /// The limit of file descriptors; `None` asks the operating system. Only the simulation sets it.
+    /// The limit of file descriptors; `None` uses the operating system's limit. Only the simulation sets it.
     pub open_files_max: Option<usize>,
-    /// The level of `chronik.version` of a cluster formed now. Only the simulation lowers it.
+    /// The level of `chronik.version` of a cluster that this node forms. Only the simulation lowers it.
     pub initial_level: ChronikVersion,
     /// Every setting's text and where it came from, by name: for DescribeConfigs, and for the
     /// broker-wide defaults of topic settings. The text of a password is empty.
@@ -182,12 +184,12 @@ pub struct NodeConfig {
     pub(crate) protocols: BTreeMap<String, SecurityProtocol>,
 }
 
-/// What the group coordinator obeys.
+/// The settings of the group coordinator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupConfig {
     /// `offsets.topic.num.partitions`
     pub offsets_partitions: i32,
-    /// `offsets.topic.replication.factor`, where there are as many nodes.
+    /// `offsets.topic.replication.factor`, which applies if the cluster has that many nodes.
     pub offsets_replication_factor: i16,
     /// `offsets.topic.segment.bytes`
     pub offsets_segment_bytes: i64,
@@ -208,7 +210,8 @@ pub struct GroupConfig {
 }
 
 impl NodeConfig {
-    /// Lays values over the defaults: the later source wins. All problems are reported at once.
+    /// Applies the given values on top of the defaults. The source with the higher precedence wins. All problems are
+    /// reported at once.
     pub fn resolve(
         given: impl IntoIterator<Item = (String, String, Source)>,
     ) -> Result<Self, Vec<InvalidSetting>> {
@@ -323,7 +326,8 @@ impl NodeConfig {
             default_replication_factor: read.optional("default.replication.factor")?,
             broker_sessions,
             quorum_round_trip_max: read.millis("chronik.quorum.round.trip.max.ms")?,
-            // The session of a process that is gone must be able to end first.
+            // At least two session timeouts, so that the session of a previous process with this node's id can expire
+            // first.
             registration_timeout: read
                 .millis("initial.broker.registration.timeout.ms")?
                 .max(broker_sessions.timeout * 2),
@@ -393,7 +397,7 @@ impl NodeConfig {
         })
     }
 
-    /// Takes what the secret's file holds, without the white space around it.
+    /// Sets the cluster secret from the content of its file, without surrounding white space.
     pub fn take_secret(&mut self, bytes: &[u8]) -> Result<(), String> {
         let secret = bytes.trim_ascii();
         if secret.is_empty() {
@@ -406,8 +410,8 @@ impl NodeConfig {
         Ok(())
     }
 
-    /// What clients are told of a listener. The node itself fills in what no setting says: a port that the
-    /// system chose, and a host for a wildcard.
+    /// Returns the endpoint that is advertised to clients for a listener. The running node fills in what the settings
+    /// leave open: a port that the system chose, and a host in place of a wildcard.
     pub fn told_of<'a>(&'a self, listener: &'a Endpoint) -> &'a Endpoint {
         let mut advertised = self.advertised.iter();
         let told = advertised.find(|told| told.name == listener.name);
@@ -423,13 +427,14 @@ impl NodeConfig {
         })
     }
 
-    /// The memory above the first GiB, which the default budget is sized for. None of it is used if the budget is set.
+    /// The machine's memory beyond the first GiB. The default budget is sized for that first GiB. Returns 0 if the
+    /// budget is set explicitly.
     pub fn spare_memory(&self) -> usize {
         let memory = chronik_io::memory_bytes().filter(|_| self.memory_budget_bytes.is_none());
         usize::try_from(memory.unwrap_or(0).saturating_sub(1 << 30)).unwrap_or(usize::MAX)
     }
 
-    /// The text of a setting, where one was given.
+    /// The text of a setting, if it was set explicitly.
     pub fn given(&self, name: &str) -> Option<&str> {
         self.values
             .get(name)
@@ -437,7 +442,7 @@ impl NodeConfig {
             .map(|(text, _)| text.as_str())
     }
 
-    /// The value of a setting, also that of a password, which the caller must never show.
+    /// The value of a setting, even if it is a password, which the caller must never show.
     pub fn unmasked(&self, name: &str) -> Option<&str> {
         let shown = self.values.get(name).map(|(text, _)| text);
         self.passwords.get(name).or(shown).map(String::as_str)
@@ -451,7 +456,7 @@ impl NodeConfig {
         text
     }
 
-    /// A problem with a setting, with the source of its value.
+    /// Builds the error for a problem with a setting, including the source of its value.
     pub(crate) fn invalid(&self, name: &str, problem: impl AsRef<str>) -> InvalidSetting {
         Reader(&self.values).invalid(name, problem.as_ref())
     }
@@ -462,7 +467,7 @@ impl NodeConfig {
     }
 }
 
-/// Says whose they are and no values: one of them is a secret.
+/// Prints only the node id and no values, because the values include secrets.
 impl fmt::Debug for NodeConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "NodeConfig of node {}", self.node_id)
@@ -503,7 +508,8 @@ impl Reader<'_> {
         Err(self.invalid(NAME, problem))
     }
 
-    /// The default yields to an operator who has placed or sized the journal.
+    /// Reads `chronik.journal.burst.bytes`. Its default does not apply if an operator has set the journal's location or
+    /// size.
     fn journal_burst_bytes(&self) -> Result<Option<u64>, InvalidSetting> {
         const NAME: &str = "chronik.journal.burst.bytes";
         let others = [

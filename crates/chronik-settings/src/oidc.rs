@@ -19,10 +19,11 @@ pub struct OidcConfig {
     pub issuer: String,
     pub client_id: String,
     pub client_secret: ClientSecret,
-    /// As a browser writes it, and with a final slash. Empty if a login returns to the page that began it.
+    /// The console's URL, normalized as a browser does it, and with a final slash. Empty if a login returns to the page
+    /// that began it.
     pub console_url: String,
     pub provider_name: String,
-    /// `None` if it depends on the provider.
+    /// The scope to request, or `None` if it depends on the provider.
     pub scope: Option<String>,
     pub name_claim: String,
     pub groups_claim: String,
@@ -49,7 +50,7 @@ impl OidcConfig {
     }
 }
 
-/// Where the secret of the console's client is.
+/// The secret of the console's OIDC client, or the file that contains it.
 #[derive(Clone)]
 pub enum ClientSecret {
     Value(SecretBytes),
@@ -57,7 +58,7 @@ pub enum ClientSecret {
 }
 
 impl NodeConfig {
-    /// `None` if single sign-on is off.
+    /// Returns the settings of single sign-on, or `None` if it is off.
     pub fn oidc(&self) -> Option<OidcConfig> {
         let get = |name| Some(self.text(name).trim()).filter(|text| !text.is_empty());
         let issuer = get(ISSUER)?;
@@ -172,9 +173,9 @@ impl NodeConfig {
 struct BaseUrl<'a> {
     scheme: &'a str,
     host: &'a str,
-    /// `None` for the scheme's default.
+    /// The port, or `None` for the scheme's default port.
     port: Option<u16>,
-    /// Without a final slash.
+    /// The path, without a final slash.
     path: &'a str,
 }
 

@@ -1,4 +1,4 @@
-//! The settings of client quotas and connection limits: their rows of the table, and their values.
+//! The settings of client quotas and connection limits: their rows in the settings table, and their typed values.
 
 use std::time::Duration;
 
@@ -80,9 +80,9 @@ pub struct QuotaWindows {
 /// A number of samples of equal length.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Window {
-    /// At least 1.
+    /// The number of samples, at least 1.
     pub samples: u32,
-    /// At least a second.
+    /// The length of one sample, at least a second.
     pub sample: Duration,
 }
 
@@ -93,7 +93,7 @@ impl Window {
 }
 
 impl Reader<'_> {
-    /// Also checks the limits per address.
+    /// Reads the quota windows, and also validates the connection limits per address.
     pub(crate) fn quota_windows(&self) -> Result<QuotaWindows, InvalidSetting> {
         check_per_ip_limits(self.text(PER_IP), self.text(OVERRIDES))
             .map_err(|(name, why)| self.invalid(name, &why))?;

@@ -37,7 +37,7 @@ impl Reader<'_> {
         value.is_some_and(|(_, source)| *source != Source::Default)
     }
 
-    /// Nothing where the text is empty.
+    /// Parses a setting, or returns `None` if its text is empty.
     pub(crate) fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, InvalidSetting> {
         match self.text(name) {
             "" => Ok(None),

@@ -65,7 +65,7 @@ A node's TOML file rejects them, except for the aliases above and the
 [listener and quorum settings](operations.md#using-a-kafka-configuration) that a node translates at startup.
 ";
 
-/// Kafka's defaults, where Chronik's differ.
+/// Kafka's defaults for the settings whose default differs in Chronik.
 const KAFKA_DEFAULTS: &[(&str, &str)] = &[
     ("advertised.listeners", "none"),
     ("broker.heartbeat.interval.ms", "`2000`"),
@@ -278,7 +278,7 @@ fn no_effect() -> String {
     .concat()
 }
 
-/// One list item per reason, with the names that it applies to.
+/// Lists the settings without effect: one list item per reason, with the names that the reason applies to.
 fn by_reason(title: &str, configs: impl Iterator<Item = (&'static str, Effect)>) -> String {
     let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (name, effect) in configs {

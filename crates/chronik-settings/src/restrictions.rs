@@ -1,7 +1,9 @@
-//! The settings that restrict access, and the names that were meant as one of them but do nothing.
+//! Identifies the settings that restrict access, and detects unknown names that were meant as such a setting but have
+//! no effect.
 //!
-//! A Kafka file, a variable or a dynamic configuration may have names that a node does not read. They
-//! get a warning, unless ignoring them would leave the node more open than it was meant to be.
+//! A Kafka configuration file, an environment variable or a dynamic configuration may contain names that a node does
+//! not read. Such a name only causes a warning, unless ignoring it would leave the node more open than the operator
+//! intended.
 
 use chronik_controller::broker_config::broker_effect;
 use chronik_controller::topic_config::Effect;
@@ -11,23 +13,24 @@ use crate::node_config::listeners::PROTOCOLS;
 use crate::setting::Setting;
 use crate::table::SETTINGS;
 
-/// Kafka's plug-ins that refuse requests.
+/// The settings of Kafka's policy plug-ins, which reject requests.
 const POLICIES: [&str; 2] = [
     "create.topic.policy.class.name",
     "alter.config.policy.class.name",
 ];
-/// The first words of names that have a setting's name behind a wrong prefix; `cfg` is Bitnami's.
+/// First words that suggest a real setting's name behind a wrong prefix. `cfg` is the prefix of Bitnami's images.
 const PREFIXES: [&str; 5] = ["cfg", "chronik", "kafka", "listener", "listeners"];
-/// Closer than the hint for other unknown names, because a false match stops a node.
+/// The maximum edit distance of a match. It is smaller than for suggestions on other unknown names, because a false
+/// match keeps a node from starting.
 const EDITS_MAX: usize = 2;
 
-/// Whether the setting with this value keeps some client or node out.
+/// Whether the setting, with this value, denies access to some client or node.
 pub(crate) fn restricts(name: &str, value: &str) -> bool {
     let value = value.trim().to_ascii_lowercase();
     match name {
         _ if value.is_empty() => false,
         CLIENT_AUTH => !matches!(&*value, "none" | "requested" | "false"),
-        // Kafka's default map names every protocol.
+        // An entry such as `SSL:SSL` restricts nothing, because Kafka's default map has one for every protocol.
         PROTOCOLS => value
             .split(',')
             .filter_map(|item| item.split_once(':'))
@@ -59,8 +62,7 @@ pub(crate) fn restricts(name: &str, value: &str) -> bool {
     }
 }
 
-/// Refuses a name that a node does not read, if it was meant to restrict access. The error never
-/// repeats the value.
+/// Rejects a name that a node does not read, if it was meant to restrict access. The error never quotes the value.
 pub fn check_unknown_restriction(name: &str, value: &str) -> Result<(), String> {
     if POLICIES.contains(&name) && !value.trim().is_empty() {
         return Err("this policy would not be enforced, because Chronik loads no Java classes; remove the setting, and restrict these requests with ACLs".to_owned());
@@ -76,8 +78,8 @@ pub fn check_unknown_restriction(name: &str, value: &str) -> Result<(), String> 
     }
 }
 
-/// Refuses a dynamic broker configuration that seems to secure a node, but would only be stored. The
-/// controller refuses those that Kafka has.
+/// Rejects a dynamic broker configuration that appears to secure a node, but would only be stored and have no effect.
+/// If the setting also exists in Kafka, the controller rejects it instead.
 pub fn check_dynamic_restriction(name: &str, value: &str) -> Result<(), String> {
     let is_static = |row: &Setting| {
         let starts = [
@@ -100,7 +102,7 @@ pub fn check_dynamic_restriction(name: &str, value: &str) -> Result<(), String> 
     }
 }
 
-/// The setting that a name misspells, also behind a wrong prefix or without `chronik.`.
+/// Returns the setting that `name` is a misspelling of, even if `name` has a wrong prefix or lacks `chronik.`.
 fn meant(name: &str) -> Option<&'static str> {
     let name = Setting::scope(name);
     let has_prefix = name
@@ -112,7 +114,8 @@ fn meant(name: &str) -> Option<&'static str> {
         let forms = SETTINGS.iter().flat_map(|row| {
             [row.name, row.name.trim_start_matches("chronik.")].map(|form| (form, row.name))
         });
-        // A client chooses the name, and a distance takes time for each of its bytes.
+        // Filter by length first, because a client chooses the name, and the cost of an edit distance grows with the
+        // name's length.
         let near = forms.filter(|(form, _)| form.len().abs_diff(spelling.len()) <= EDITS_MAX);
         let distances = near.map(|(form, name)| (strsim::osa_distance(form, spelling), name));
         let (edits, nearest) = distances.min()?;

@@ -1,7 +1,7 @@
 //! The timing of broker sessions, derived from three settings.
 //!
-//! The default session is short, so that a silent host fails over quickly. Everything else that makes
-//! heartbeats late keeps Kafka's patience, unless the operator sets `broker.session.timeout.ms`.
+//! The default session timeout is short, so that a host that stops responding fails over quickly. All other causes of
+//! late heartbeats are tolerated for as long as in Kafka, unless the operator sets `broker.session.timeout.ms`.
 
 use std::time::Duration;
 
@@ -9,24 +9,25 @@ use crate::reader::Reader;
 use crate::setting::InvalidSetting;
 
 const TIMEOUT: &str = "broker.session.timeout.ms";
-/// Kafka's default session, which was also that of `chronik.version` 1.
+/// Kafka's default session timeout, which was also the default at `chronik.version` 1.
 const LEGACY_TIMEOUT: Duration = Duration::from_secs(9);
-/// With the default session, a stalled broker is fenced after about [`LEGACY_TIMEOUT`].
+/// The default of [`SessionTiming::stall_max`]. With the default session timeout added, a stalled broker is fenced
+/// after about [`LEGACY_TIMEOUT`].
 const STALL_MAX: Duration = Duration::from_secs(7);
-/// The controller may have the default session whatever this node's settings say, so without a set
-/// session timeout heartbeats are never further apart.
+/// The longest heartbeat interval if no session timeout is set. The controller may use the default session timeout
+/// regardless of this node's settings.
 const INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// A default session outlasts the slowest controller election, which takes 15 round trips.
+/// The default session timeout must outlast the slowest controller election, which takes 15 round trips.
 const ROUND_TRIPS_PER_SESSION: u32 = 20;
 
 /// When brokers send heartbeats, and when the controller fences them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SessionTiming {
-    /// At most a third of `timeout`.
+    /// The time between heartbeats, which is at most a third of `timeout`.
     pub heartbeat_interval: Duration,
-    /// The silence after which a broker is fenced.
+    /// The time without a heartbeat after which a broker is fenced.
     pub timeout: Duration,
-    /// The same for a broker of `chronik.version` 1, whose default heartbeat interval is 2 s.
+    /// The session timeout for a broker of `chronik.version` 1, whose default heartbeat interval is 2 s.
     pub legacy_timeout: Duration,
     /// How long a broker keeps sending heartbeats while its journal or its worker threads are stalled.
     pub stall_max: Duration,
@@ -40,7 +41,7 @@ impl SessionTiming {
             return Ok(Self::fixed(timeout, interval));
         }
         let round_trip = read.millis("chronik.quorum.round.trip.max.ms")?;
-        // 9 to 2 is the ratio of Kafka's defaults.
+        // 9 to 2 is the ratio of Kafka's default session timeout to its default heartbeat interval.
         let timeout = timeout
             .max(round_trip * ROUND_TRIPS_PER_SESSION)
             .max(interval * 9 / 2);
@@ -52,7 +53,7 @@ impl SessionTiming {
         })
     }
 
-    /// For a session timeout that the operator has set.
+    /// Returns the timing for a session timeout that the operator has set.
     pub fn fixed(timeout: Duration, heartbeat_interval: Duration) -> Self {
         Self {
             heartbeat_interval: heartbeat_interval.min(timeout / 3),
@@ -62,7 +63,8 @@ impl SessionTiming {
         }
     }
 
-    /// For a node without an internal listener: no broker can take over, so it wakes up less often.
+    /// Returns the timing for a node without an internal listener. No other broker can take over, so the node sends
+    /// heartbeats less often.
     pub fn without_peers(self) -> Self {
         Self {
             heartbeat_interval: self.legacy_timeout / 4,
@@ -76,7 +78,7 @@ impl SessionTiming {
 mod tests {
     use crate::{NodeConfig, Source};
 
-    /// Heartbeat interval, timeout, legacy timeout and longest stall, in milliseconds.
+    /// Returns the heartbeat interval, the timeout, the legacy timeout and the longest stall, in milliseconds.
     fn timing(given: &[(&str, &str)]) -> [u128; 4] {
         let given = given.iter();
         let given = given.map(|(n, v)| ((*n).to_owned(), (*v).to_owned(), Source::Flag));

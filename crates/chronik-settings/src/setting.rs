@@ -1,4 +1,5 @@
-//! One row of the table of settings: its kind, where its value came from, and why that is invalid.
+//! One row of the table of settings, with the types for its kind, for the source of its value, and for an invalid
+//! value.
 
 use std::fmt;
 
@@ -8,17 +9,17 @@ use crate::voters::check_voters;
 /// What a setting's text must look like.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// Anything, also nothing.
+    /// Any text, including the empty string.
     Text,
     /// A path.
     Path,
     /// `true` or `false`.
     Bool,
-    /// A whole number within these bounds, both included.
+    /// An integer within these inclusive bounds.
     Int(i64, i64),
     /// A number from 0 to 1.
     Ratio,
-    /// As [`Self::Int`], or nothing.
+    /// Like [`Self::Int`], but it may also be empty.
     Optional(i64, i64),
     /// One of these words.
     Choice(&'static [&'static str]),
@@ -26,9 +27,9 @@ pub enum Kind {
     Endpoints,
     /// `ID@HOST:PORT`, comma separated.
     Voters,
-    /// The cluster secret. Shown nowhere, also not where it is refused.
+    /// The cluster secret. It is never shown, not even in the error that rejects it.
     Secret,
-    /// Any text that is shown nowhere. [`crate::NodeConfig::unmasked`] returns it.
+    /// Any text, which is never shown. [`crate::NodeConfig::unmasked`] returns it.
     Password,
 }
 
@@ -72,7 +73,7 @@ impl Kind {
                 .map_err(|error| error.to_string()),
             Self::Voters => check_voters(text),
             Self::Secret => check_secret(text.trim().as_bytes()),
-            // Taken literally, the reference would become a password that can be guessed.
+            // If a config provider reference were taken literally, it would become a password that can be guessed.
             Self::Password if has_provider_reference(text) => {
                 Err("config providers (${PROVIDER:...}) are not supported".to_owned())
             }
@@ -89,20 +90,21 @@ fn has_provider_reference(text: &str) -> bool {
     })
 }
 
-/// One row of the table.
+/// One row of the table of settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     /// Kafka's name where Kafka has one, else `chronik.…`.
     pub name: &'static str,
     /// The flag of `chronik start` without dashes, if it has one.
     pub flag: Option<&'static str>,
-    /// What a value looks like in `--help`.
+    /// The placeholder for the value in `--help`.
     pub value_name: &'static str,
-    /// The default in text form; empty means unset, or computed at startup as `doc` says after "Default: ".
+    /// The default as text. Empty means that the setting is unset, or that it is computed at startup, as `doc`
+    /// describes after "Default: ".
     pub default: &'static str,
     /// What the text must look like.
     pub kind: Kind,
-    /// What it does, with unit.
+    /// The description of the setting, including its unit.
     pub doc: &'static str,
 }
 
@@ -114,10 +116,10 @@ impl Setting {
     }
 }
 
-/// Where a value came from; a later one wins over an earlier one.
+/// Where a value came from. A later variant takes precedence over an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Source {
-    /// The table.
+    /// The default in the table of settings.
     Default,
     /// The configuration file.
     File,
@@ -146,7 +148,7 @@ impl fmt::Display for Source {
 pub struct InvalidSetting {
     /// The setting's name as it was written.
     pub name: String,
-    /// Where it was written.
+    /// The source that set the value.
     pub source: Source,
     /// What is wrong.
     pub problem: String,
@@ -200,7 +202,7 @@ pub(crate) const fn plain(
 /// brute-force attack.
 const SECRET_BYTES_MIN: usize = 16;
 
-/// Whether a text can be a cluster's secret; the answer never repeats it.
+/// Validates the length of a cluster secret. The error never quotes the secret.
 pub(crate) fn check_secret(text: &[u8]) -> Result<(), String> {
     match text.len() {
         0 | SECRET_BYTES_MIN.. => Ok(()),

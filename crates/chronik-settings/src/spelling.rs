@@ -1,13 +1,13 @@
-//! The spellings of a value that people use: units, any case, and spaces.
+//! Normalizes the ways in which people write values: with units, in any case, and with spaces.
 //!
-//! A node stores and reports only the plain form, which Kafka's tools can parse.
-//! Absent: `K`, `M` and `G` alone, which are powers of 1024 to Java and of 1000 to Kubernetes.
+//! A node stores and reports only the plain form, which Kafka's tools can parse. Absent: the bare units `K`, `M` and
+//! `G`, because they are powers of 1024 in Java and powers of 1000 in Kubernetes.
 
 use crate::setting::{Kind, Setting};
 
 /// The units of one quantity.
 struct Units {
-    /// The names of a unit in lower case, and its size in milliseconds or bytes.
+    /// For each unit, its names in lower case and its size in milliseconds or bytes.
     sizes: &'static [(&'static [&'static str], u128)],
     help: &'static str,
 }
@@ -40,7 +40,7 @@ const SIZE: Units = Units {
 };
 
 impl Setting {
-    /// The plain form of a value, or why it is not valid.
+    /// Returns the plain form of a value, or the reason why the value is invalid.
     pub fn normalize(&self, text: &str) -> Result<String, String> {
         let plain = match self.kind {
             Kind::Text
@@ -83,7 +83,7 @@ pub fn without_unit(name: &str, text: &str) -> Result<String, String> {
     let lower = unit.to_ascii_lowercase();
     let mut sizes = units.sizes.iter();
     let found = sizes.find(|(names, _)| names.contains(&lower.as_str()));
-    // `M` may mean months.
+    // `M` is rejected, because it may mean months.
     let Some((_, size)) = found.filter(|_| unit != "M") else {
         return Err(format!("unknown unit {unit:?}; use {}", units.help));
     };
@@ -92,13 +92,13 @@ pub fn without_unit(name: &str, text: &str) -> Result<String, String> {
         .ok_or_else(|| "is too large, or not a whole number in the setting's own unit".to_owned())
 }
 
-/// The value to send for a topic's or a broker's setting. The broker validates whatever is not a number
-/// with a unit.
+/// Returns the value to send for a topic or broker setting. A value that is not a number with a valid unit is only
+/// trimmed, and left for the broker to validate.
 pub fn plain_value(name: &str, text: &str) -> String {
     without_unit(name, text).unwrap_or_else(|_| text.trim().to_owned())
 }
 
-/// The value of a client quota. A byte rate may have a unit, such as `10MB` or `1.5 MiB/s`.
+/// Parses the value of a client quota. A byte rate may have a unit, such as `10MB` or `1.5 MiB/s`.
 pub fn quota_value(name: &str, text: &str) -> Result<f64, String> {
     let text = text.trim();
     let text = text.strip_suffix("/s").unwrap_or(text);
@@ -115,7 +115,7 @@ pub fn quota_value(name: &str, text: &str) -> Result<f64, String> {
     value.ok_or_else(|| "the value must be a number above 0".to_owned())
 }
 
-/// The units that a setting accepts, and the size of its own.
+/// Returns the units that a setting accepts, and the size of the unit in the setting's name.
 fn units_of(name: &str) -> Option<(&'static Units, u128)> {
     match name.rsplit('.').next()? {
         "ms" => Some((&TIME, 1)),
@@ -128,7 +128,7 @@ fn units_of(name: &str) -> Option<(&'static Units, u128)> {
     }
 }
 
-/// `number * size / base` for a decimal number, if that is exact.
+/// Returns `number * size / base` for a decimal number, if the result is an integer.
 fn scale(number: &str, size: u128, base: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
@@ -137,7 +137,7 @@ fn scale(number: &str, size: u128, base: u128) -> Option<u128> {
     dividend.is_multiple_of(divisor).then(|| dividend / divisor)
 }
 
-/// Kafka's rates are doubles, and its "unlimited" is 1.7976931348623157E308.
+/// Rounds a rate up to an integer. Kafka's rates are doubles, and its value for "unlimited" is 1.7976931348623157E308.
 fn whole_rate(text: String) -> String {
     match text.parse::<f64>() {
         Ok(rate) if rate > 0.0 && text.parse::<i64>().is_err() => {

@@ -20,7 +20,7 @@ pub(crate) const SETTING: Setting = flag(
     "Topics to create at every start unless they exist, separated by commas; the flag is repeatable. Topic settings may follow after further colons, as in users:3::cleanup.policy=compact.",
 );
 
-/// The binary reads and applies these files.
+/// The setting `chronik.apply`. The binary reads and applies the files that it names.
 pub const APPLY: Setting = flag(
     "chronik.apply",
     "apply",
@@ -66,7 +66,7 @@ fn parse_one(item: &str) -> Result<CreatableTopic, String> {
     })
 }
 
-/// A positive number, or -1 for the cluster's default.
+/// Parses a positive number. Returns -1, which selects the cluster's default, if the text is missing or empty.
 fn count(text: Option<&str>, what: &str) -> Result<i16, String> {
     let Some(text) = text.filter(|text| !text.is_empty()) else {
         return Ok(-1);
@@ -78,7 +78,7 @@ fn count(text: Option<&str>, what: &str) -> Result<i16, String> {
 fn config(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) => Ok((name.to_owned(), without_unit(name, value)?)),
-        // The short form of `KAFKA_CREATE_TOPICS` in existing compose files.
+        // A bare cleanup policy is the short form that `KAFKA_CREATE_TOPICS` has in existing compose files.
         None if matches!(text, "compact" | "delete") => {
             Ok(("cleanup.policy".to_owned(), text.to_owned()))
         }

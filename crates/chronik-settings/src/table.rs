@@ -37,14 +37,14 @@ impl Setting {
     }
 }
 
-/// What a broker setting of Kafka's, one that has no row here, does in Chronik; `None` for a name
+/// Describes the effect in Chronik of a Kafka broker setting that has no row in this table. Returns `None` for a name
 /// that Kafka does not have.
 pub fn broker_setting_effect(name: &str) -> Option<&'static str> {
     broker_effect(name).map(Effect::words)
 }
 
-/// Whether a broker setting of Kafka's has no row here, and an effect all the same: the cluster keeps
-/// it, for all of its brokers.
+/// Whether a Kafka broker setting has no row in this table but still has an effect, because the cluster stores it as a
+/// dynamic setting for all brokers.
 pub fn is_kept_by_cluster(name: &str) -> bool {
     let row = broker_config(name).filter(|_| Setting::by_name(name).is_none());
     row.is_some_and(|row| row.effect == Effect::Dynamic)

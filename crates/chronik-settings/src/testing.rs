@@ -3,7 +3,7 @@
 use chronik_controller::{MetadataEntry, MetadataImage, MetadataRecord};
 use chronik_types::LogIndex;
 
-/// Applies the records as one decision, after the barrier that a decision needs before it.
+/// Applies the records as one controller decision, preceded by the barrier entry that a decision requires.
 pub(crate) fn apply(image: &mut MetadataImage, records: Vec<MetadataRecord>) {
     let barrier = image.applied().map_or(LogIndex::new(1), LogIndex::next);
     image.apply(barrier, &MetadataEntry::barrier());

@@ -11,14 +11,14 @@ pub const HTTP_LISTENER: &str = "chronik.http";
 /// The name of the schema registry's listener in logs. It has the TLS settings of the HTTP listener.
 pub const REGISTRY_LISTENER: &str = "chronik.registry";
 
-/// `chronik.internal.tls`. Nodes with neighbouring values can talk to each other.
+/// `chronik.internal.tls`. Two nodes can communicate if their values are equal or adjacent in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum InternalTls {
     /// Plaintext only.
     Off,
-    /// Accepts both, and connects in plaintext.
+    /// Accepts both plaintext and TLS, and connects in plaintext.
     Accept,
-    /// Accepts both, and connects with TLS.
+    /// Accepts both plaintext and TLS, and connects with TLS.
     Connect,
     /// TLS only.
     Require,

@@ -1,7 +1,7 @@
-//! A topic's settings as they take effect on this node.
+//! A topic's effective settings on this node.
 //!
-//! A value is looked for on the topic, then among the cluster's and this broker's dynamic
-//! defaults, then in the node's own settings under the broker's name for it, then in the table.
+//! A value is looked up on the topic, then among the dynamic defaults of this broker and the cluster, then in the
+//! node's own settings under its broker synonym, and finally in the table of defaults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,15 +18,16 @@ use chronik_types::{PartitionId, TopicName, Uuid};
 use crate::broker::{BrokerSettings, Effective, Origin};
 use crate::node_config::NodeConfig;
 
-/// What a topic asks of the batches written to it.
+/// A topic's requirements for the batches that are written to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProduceConfig {
     pub min_isr: MinIsr,
-    /// Whether the topic takes imported batches instead of writes.
+    /// Whether the topic accepts only imported batches, and no ordinary writes.
     pub is_importing: bool,
-    /// Set if the topic is backed up: how long its tombstones wait for a backup that makes no progress.
+    /// How long the topic's tombstones are kept for a backup that makes no progress. `None` if the topic is not backed
+    /// up.
     pub backup_patience: Option<Duration>,
-    /// Set if the topic has a table: how long its records wait for one that makes no progress.
+    /// How long the topic's records are kept for a table that makes no progress. `None` if the topic has no table.
     pub table_patience: Option<Duration>,
     /// Set if the topic has `remote.storage.enable=true`.
     pub tiering: Option<Tiering>,
@@ -41,7 +42,7 @@ pub struct ProduceConfig {
     pub timestamps: TimestampBounds,
     /// `segment.bytes`: a batch must fit into a segment.
     pub segment_bytes: usize,
-    /// `compression.type` with its level; `None` keeps what the producer chose.
+    /// `compression.type` with its level; `None` keeps the producer's compression.
     pub compression: Option<Compression>,
     pub schemas: SchemaRules,
     /// `confluent.schema.validation.context.name`; `None` is the default context.
@@ -53,16 +54,16 @@ pub struct ProduceConfig {
 pub struct Tiering {
     /// `chronik.remote.store.id`. Nothing is evicted before it is set.
     pub store: Option<Uuid>,
-    /// `None` with `remote.log.copy.disable=true`.
+    /// The local retention, or `None` with `remote.log.copy.disable=true`.
     pub local: Option<LocalRetention>,
 }
 
-/// What is checked against the schema registry.
+/// Which parts of a record are validated against the schema registry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SchemaRules {
-    /// `None` if keys are not checked.
+    /// The subject name strategy for keys, or `None` if keys are not validated.
     pub key: Option<SubjectStrategy>,
-    /// `None` if values are not checked.
+    /// The subject name strategy for values, or `None` if values are not validated.
     pub value: Option<SubjectStrategy>,
     /// `chronik.schema.payload.validation`
     pub decodes: bool,
@@ -85,7 +86,7 @@ impl TimestampBounds {
     }
 }
 
-/// The value of a topic setting that the table has; `None` for an unknown name.
+/// Returns the effective value of a topic setting, or `None` if the name is unknown.
 pub fn effective<'a>(
     image: &'a MetadataImage,
     config: &'a NodeConfig,
@@ -98,8 +99,8 @@ pub fn effective<'a>(
         return found(value, Origin::Topic);
     }
     if name == "chronik.durability" {
-        // The cluster's value comes from `--durability`. MirrorMaker 2 copies values of the dynamic
-        // sources to the target cluster, and Kafka refuses this name.
+        // The cluster's value comes from `--durability`. It is not reported as dynamic, because MirrorMaker 2 copies
+        // the values of dynamic sources to the target cluster, and Kafka rejects this name.
         let class = image.durability(topic).as_str();
         let origin = match class == row.default {
             true => Origin::Default,
@@ -119,12 +120,12 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Without the white space around it, as it was judged.
+    /// Returns the value without surrounding white space, which is the form in which it was validated.
     fn text(&self, name: &str) -> &str {
         effective(self.image, self.config, self.topic, name).map_or("", |found| found.value.trim())
     }
 
-    /// Values were checked when they were set; one that cannot be read falls to `otherwise`.
+    /// Parses a number. Values were validated when they were set, but `otherwise` is returned if one cannot be parsed.
     fn number(&self, name: &str, otherwise: i64) -> i64 {
         self.text(name).parse().unwrap_or(otherwise)
     }
@@ -142,13 +143,13 @@ impl Reader<'_> {
         self.size(name, LogConfig::default().segment_bytes)
     }
 
-    /// A limit that -1 switches off.
+    /// Parses a limit. Returns `None` for -1, which means unlimited.
     fn limit(&self, name: &str) -> Option<u64> {
         u64::try_from(self.number(name, -1)).ok()
     }
 
     fn has_policy(&self, policy: &str) -> bool {
-        // A later change of the brokers' default must not compact a tiered topic.
+        // A tiered topic is never compacted, even if the brokers' default policy changes to `compact` later.
         let is_allowed = || policy != "compact" || !self.image.has_tiering(self.topic);
         list(self.text("cleanup.policy")).any(|item| item == policy) && is_allowed()
     }
@@ -199,7 +200,7 @@ impl Reader<'_> {
     }
 }
 
-/// What the log of a topic's partitions obeys.
+/// Returns the log configuration of a topic's partitions.
 pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName) -> LogConfig {
     let read = Reader {
         image,
@@ -207,7 +208,7 @@ pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName)
         topic,
     };
     let default = LogConfig::default();
-    // An importing topic follows its source's log start instead.
+    // Retention does not apply to an importing topic, which follows its source's log start offset instead.
     let retention = |name| read.limit(name).filter(|_| !image.is_importing(topic));
     LogConfig {
         segment_bytes: read.segment_bytes(),
@@ -227,7 +228,7 @@ pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName)
         min_cleanable_dirty_millionths: millionths(read.text("min.cleanable.dirty.ratio"))
             .unwrap_or(default.min_cleanable_dirty_millionths),
         min_compaction_lag_ms: read.size("min.compaction.lag.ms", default.min_compaction_lag_ms),
-        // Kafka's way of saying never.
+        // In Kafka, `i64::MAX` means that there is no maximum lag.
         max_compaction_lag_ms: read
             .limit("max.compaction.lag.ms")
             .filter(|lag| *lag < i64::MAX.unsigned_abs()),
@@ -235,7 +236,7 @@ pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName)
     }
 }
 
-/// A ratio from 0 to 1 in millionths.
+/// Parses a ratio from 0 to 1, and returns it in millionths.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -248,7 +249,7 @@ fn millionths(text: &str) -> Option<u32> {
         .then(|| (ratio * 1_000_000.0).round() as u32)
 }
 
-/// Whether only compaction may take records from a topic.
+/// Whether the topic's cleanup policy is `compact` without `delete`, so that only compaction may remove its records.
 pub fn is_compacted_only(image: &MetadataImage, config: &NodeConfig, topic: &TopicName) -> bool {
     let read = Reader {
         image,
@@ -258,7 +259,7 @@ pub fn is_compacted_only(image: &MetadataImage, config: &NodeConfig, topic: &Top
     read.has_policy("compact") && !read.has_policy("delete")
 }
 
-/// What a topic asks of the batches written to one of its partitions.
+/// Returns a topic's requirements for the batches that are written to one of its partitions.
 pub fn produce_rules(
     image: &MetadataImage,
     config: &NodeConfig,
@@ -310,7 +311,7 @@ mod tests {
     use super::*;
     use crate::testing;
 
-    /// What counts for a topic with these configurations.
+    /// Returns the effective log and produce settings of a topic with these configurations.
     fn with(configs: &[(&str, &str)]) -> (LogConfig, ProduceConfig) {
         let topic = TopicName::new("set").unwrap();
         let mut records = vec![MetadataRecord::TopicCreated {

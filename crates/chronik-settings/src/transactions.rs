@@ -74,7 +74,7 @@ pub struct TransactionConfig {
     pub id_expiration_check_interval: Duration,
     /// `transaction.state.log.num.partitions`
     pub log_partitions: i32,
-    /// `transaction.state.log.replication.factor`, where there are as many nodes.
+    /// `transaction.state.log.replication.factor`, which applies if the cluster has that many nodes.
     pub log_replication_factor: i16,
     /// `transaction.state.log.min.isr`
     pub log_min_isr: Option<i32>,

@@ -1,7 +1,7 @@
 //! Finds the security settings that are valid, but that nothing on this node would apply.
 //!
-//! One that would have kept a client out refuses the start. The others get a warning, because a node that
-//! has run with them must still start after an upgrade.
+//! If such a setting would have denied access to a client, the node refuses to start. Other such settings only cause a
+//! warning, because a node that has run with them must still start after an upgrade.
 
 #[cfg(test)]
 mod tests;
@@ -26,7 +26,7 @@ const SASL: [&str; 3] = [
     "sasl.jaas.config",
     "sasl.oauthbearer.jwks.endpoint.url",
 ];
-/// The settings of users, which can log in only with SASL.
+/// The settings for users, who can log in only with SASL.
 pub(crate) const USERS: [&str; 3] = [
     "chronik.admin.password",
     "chronik.admin.password.file",
@@ -39,15 +39,17 @@ const OF_ALL_MECHANISMS: [&str; 3] = [
     "connection.failed.authentication.delay.ms",
 ];
 
-/// What becomes of a name with a listener's prefix. With several listeners the first variant counts.
+/// Whether a setting with a listener's prefix is applied, and if not, why. If the prefix matches several listeners, the
+/// earliest variant counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Use<'a> {
     Applied,
-    /// For a mechanism or an HTTP listener that is turned off, or a listener of other nodes.
+    /// The setting is for a mechanism or an HTTP listener that is turned off, or for a listener that only other nodes
+    /// have.
     Dormant,
-    /// For a listener that lacks TLS or SASL, whichever the setting needs.
+    /// The setting is for a listener that lacks TLS or SASL, whichever the setting needs.
     WrongProtocol(&'a str),
-    /// For no listener that could apply it.
+    /// The prefix names no listener that could apply the setting.
     Misplaced,
 }
 
@@ -65,7 +67,8 @@ impl NodeConfig {
         self.prefixed_names()
             .try_for_each(|name| self.check_prefixed(name))?;
         self.check_client_auth()?;
-        // A default that is written out, as in a template, asks for nothing; it only gets a warning.
+        // A setting that only repeats its default, as in a template, does not show that SASL was intended, so it only
+        // gets a warning.
         let is_changed = |name: &&str| {
             let default = Setting::by_name(name).map(|row| row.default);
             self.is_set(name) && self.unmasked(name) != default
@@ -84,7 +87,8 @@ impl NodeConfig {
         Ok(())
     }
 
-    /// Whether `ssl.client.auth=required` seems to cover a SASL_SSL listener, which ignores it as in Kafka.
+    /// Whether `ssl.client.auth=required` is set but requires no certificate of clients. It may seem to cover a
+    /// SASL_SSL listener, but that listener ignores it, as in Kafka.
     pub(crate) fn is_client_auth_ignored(&self) -> bool {
         let of = |protocol| {
             let names = self.listeners.iter().map(|own| own.name.as_str());
@@ -108,7 +112,8 @@ impl NodeConfig {
         KEY_STORES.iter().any(|name| self.is_set(name))
     }
 
-    /// A listener without a protocol is PLAINTEXT only if nothing suggests that it was meant to be secured.
+    /// Rejects a listener without a security protocol if anything suggests that it was meant to be secured. Otherwise
+    /// the listener is PLAINTEXT.
     fn check_mapped(&self) -> Result<(), InvalidSetting> {
         let names = || self.listeners.iter().map(|own| own.name.as_str());
         let is_meant_secured = self.text(CLIENT_AUTH) != "none"
@@ -204,10 +209,12 @@ impl NodeConfig {
         }
     }
 
-    /// Whether a prefix names a listener that the protocol map has and this node lacks, as in a shared file.
+    /// Whether a prefix names a listener that is in the protocol map but not on this node, as happens when nodes share
+    /// one configuration file.
     fn is_for_other_nodes(&self, scope: &str) -> bool {
         let map = parse_protocol_map(self.given(PROTOCOLS).unwrap_or_default()).unwrap_or_default();
-        // A prefix with a listener's protocol in place of its name is a mistake.
+        // A prefix that has the protocol of one of this node's listeners in place of its name is a mistake, so it does
+        // not count as another node's listener.
         let is_own = |name: &str| {
             self.listeners.iter().any(|own| {
                 own.name == name
@@ -223,7 +230,7 @@ impl NodeConfig {
             })
     }
 
-    /// `rest` is what the prefix has after the listener's name.
+    /// Whether one listener applies the setting `name`. `rest` is the part of the prefix after the listener's name.
     fn use_on<'a>(&self, listener: &'a str, rest: &str, name: &str) -> Use<'a> {
         let is_client = !matches!(listener, INTERNAL_LISTENER | HTTP_LISTENER);
         if name.starts_with("ssl.") || name.starts_with("chronik.ssl.") {

@@ -6,15 +6,15 @@ use chronik_types::NodeId;
 
 use crate::endpoint::Endpoint;
 
-/// Stands for the id of a node that is known only by its address.
+/// A placeholder for the id of a node that is known only by its address.
 pub const ANY_NODE: NodeId = NodeId::new(-1);
 
-/// A listed voter.
+/// A voter listed in `chronik.voters`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Voter {
-    /// Its id.
+    /// The voter's node id.
     pub node_id: NodeId,
-    /// `HOST:PORT` where it listens for other nodes.
+    /// The `HOST:PORT` on which the voter listens for other nodes.
     pub address: String,
 }
 
@@ -22,21 +22,21 @@ impl fmt::Display for Voter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.node_id, self.address.as_str()) {
             (ANY_NODE, address) => f.write_str(address),
-            // A single node has no address.
+            // The voter of a single-node cluster has no address.
             (node, "") => write!(f, "{node}"),
             (node, address) => write!(f, "{node}@{address}"),
         }
     }
 }
 
-/// A listed voter whose address was read.
+/// A listed voter with its parsed address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Listed {
     pub(crate) node_id: NodeId,
     pub(crate) endpoint: Endpoint,
 }
 
-/// Whether a list of voters can be read, and if not, why.
+/// Validates a list of voters.
 pub(crate) fn check_voters(text: &str) -> Result<(), String> {
     parse_voters(text).map(drop)
 }
@@ -76,7 +76,7 @@ fn parse_voter(text: &str) -> Result<Listed, String> {
     let (id, address) = text.split_once('@').ok_or_else(invalid)?;
     let id = id.parse::<i32>().ok().filter(|id| *id >= 0);
     let mut endpoint = Endpoint::parse(address).map_err(|_| invalid())?;
-    // The voters compare their lists word for word.
+    // The host is lowercased, because the voters compare their lists as text.
     endpoint.host.make_ascii_lowercase();
     if endpoint.is_wildcard() || endpoint.port == 0 {
         return Err(format!(

@@ -1,7 +1,8 @@
-//! What is weak about a node's settings and their files, for a start, `chronik config check` and
-//! `chronik security check`.
+//! Finds the security weaknesses of a node's settings and their files. They are reported at startup, by `chronik config
+//! check` and by `chronik security check`.
 //!
-//! Absent: what refuses a start (`unenforced`), and the expiry of certificates, which the node adds.
+//! Absent: the problems that keep a node from starting (see `unenforced`), and the expiry of certificates, which the
+//! node adds.
 
 use crate::table::oidc;
 use std::collections::BTreeSet;
@@ -25,7 +26,7 @@ pub struct Weakness {
     pub code: &'static str,
     /// The cause and the remedy.
     pub message: String,
-    /// Whether it is rarely intended, so that every start warns of it.
+    /// Whether the weakness is rarely intended, so that the node warns of it at every start.
     pub is_likely_mistake: bool,
 }
 
@@ -46,7 +47,7 @@ impl NodeConfig {
     /// The message of the finding `no_cluster_secret`.
     pub const NO_CLUSTER_SECRET: &str = "nodes do not authenticate each other, so any process on this machine can pose as one, and a cluster with authentication or ACLs admits no new node; add a cluster secret (docs/security.md, \"The cluster secret\")";
 
-    /// All findings. `has_internal` says whether the node listens for others. Blocks on the file system.
+    /// Returns all findings. `has_internal` is whether the node listens for other nodes. Blocks on the file system.
     pub fn weaknesses(&self, has_internal: bool) -> Vec<Weakness> {
         let mut found = Findings::default();
         for listener in &self.listeners {
@@ -80,7 +81,7 @@ impl NodeConfig {
         found.0
     }
 
-    /// Whether the settings alone make the node listen for others.
+    /// Whether the settings alone make the node listen for other nodes.
     pub fn has_internal_listener(&self) -> bool {
         self.voters
             .iter()
@@ -178,7 +179,7 @@ impl NodeConfig {
         !self.http_tls && !self.http_logins().is_empty()
     }
 
-    /// The HTTP listener and the schema registry share their logins.
+    /// Checks the logins of both the HTTP listener and the schema registry, which accept the same logins.
     fn examine_http_logins(&self, found: &mut Findings) {
         if self.http_logins().is_empty() {
             found.add("no_http_login", true, "nobody can log in to the console, /metrics or the schema registry, because the Kafka listeners require a client certificate that HTTP does not check; set chronik.http.tls=true and listener.name.chronik.http.ssl.client.auth=requested, with the same trust store");
@@ -245,7 +246,7 @@ fn is_remote_http(url: &str) -> bool {
 mod tests {
     use crate::testing::resolve;
 
-    /// A node without a finding.
+    /// The settings of a node without a finding.
     const SECURED: &str = "listeners=SASL_SSL://:1 chronik.http.listener=:2 chronik.http.tls=true \
         chronik.internal.listener=localhost:3 chronik.cluster.secret.file=absent \
         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";

@@ -1,9 +1,9 @@
-//! One reason why a schema is incompatible, from a message of the registry.
+//! One reason why a schema is incompatible, parsed from a message of the registry.
 
 use chronik_registry_client::Finding;
 use serde::Serialize;
 
-/// Only Chronik's messages have a rule and a path that can be taken apart.
+/// An incompatibility message. A rule and a path can be parsed only from Chronik's messages.
 #[derive(Serialize, Debug, PartialEq)]
 pub(super) struct Problem<'a> {
     rule: Option<&'a str>,

@@ -169,7 +169,7 @@ pub(super) async fn get(args: &ArgMatches) -> Outcome {
     print(args, name, &found.definition)
 }
 
-/// The text is the schema alone, so that it can be saved as a file.
+/// Prints a schema. The text output is the schema alone, so that it can be saved as a file.
 fn print(args: &ArgMatches, name: json::SchemaName<'_>, definition: &Definition) -> Outcome {
     let json = json::Schema {
         name,

@@ -67,7 +67,7 @@ impl Proposal {
         })
     }
 
-    /// The number of the version that has the schema.
+    /// Returns the number of the subject's version that already has this schema, if any.
     async fn registered(&self) -> Result<Option<i32>, Failure> {
         let found = (self.registry).lookup(
             &self.subject,
@@ -76,11 +76,11 @@ impl Proposal {
             Deleted::Hidden,
         );
         let found = match found.await {
-            // The registration or the check names the mistake.
+            // The schema is invalid. The registration or the check that follows reports why.
             Err(error) if error.status() == Some(422) => None,
             found => found.map_err(explain)?,
         };
-        // A lookup falls back to other contexts.
+        // A lookup falls back to other contexts, so it may return a different subject.
         let is_own = |subject: &str| subject == qualify(&self.subject, "");
         Ok(found
             .filter(|found| is_own(&found.subject))
@@ -93,7 +93,7 @@ impl Proposal {
         messages.await.map_err(explain)
     }
 
-    /// Prints a verdict, and fails if there are messages.
+    /// Prints whether the schema is compatible. Fails if there are incompatibility messages.
     async fn report(&self, args: &ArgMatches, messages: &[String], success: &str) -> Outcome {
         let subject = printable(&self.subject);
         // A user may be allowed to check, but not to read the level.
@@ -178,7 +178,7 @@ pub(super) async fn check(args: &ArgMatches) -> Outcome {
         return proposal.report(args, &[], &remark).await;
     }
     let messages = proposal.check(None).await?;
-    // Every schema is compatible with a mistyped subject.
+    // Every schema is compatible with a subject that does not exist, so the remark reveals a mistyped subject.
     let remark = match registry.versions(subject, Deleted::Hidden).await {
         Err(error) if error.is_not_found() => ": the subject has no versions yet",
         _ => "",

@@ -56,7 +56,7 @@ pub(super) async fn compatibility(args: &ArgMatches) -> Outcome {
         if config.is_empty() {
             registry.delete_config(scope).await.map_err(explain)?;
         } else {
-            // The other fields stay.
+            // Unset only the level, and keep the configuration's other fields.
             config.insert("compatibilityLevel".to_owned(), json!(null));
             registry.set_config(scope, &config).await.map_err(explain)?;
         }
@@ -79,7 +79,8 @@ pub(super) async fn mode(args: &ArgMatches) -> Outcome {
     print(args, "mode", &mode, own.is_some())
 }
 
-/// A registry keeps settings for any name, so a mistyped one would look like a success.
+/// Connects to the registry and checks the scope argument. A registry accepts settings for any name, so a mistyped
+/// subject would otherwise look like a success.
 async fn connect_to_scope(args: &ArgMatches) -> Result<Registry, crate::Failure> {
     let scope = scope(args);
     let is_value = COMPATIBILITY_LEVELS

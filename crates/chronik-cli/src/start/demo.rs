@@ -1,5 +1,5 @@
-//! The sample data of `chronik start --dev --demo`: a client in the node's process writes orders, and commits a group's
-//! offsets ever further behind them.
+//! The sample data of `chronik start --dev --demo`: a client in the node's process writes orders, and commits offsets
+//! for a consumer group whose lag keeps growing.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const TOPIC: &str = "orders";
 const SUBJECT: &str = "orders-value";
 const GROUP: &str = "billing";
 const PARTITIONS: i32 = 3;
-/// Written before the node is announced.
+/// The number of orders that are written before the node's addresses are printed.
 const FIRST_ORDERS: i64 = 120;
 const PAUSE: Duration = Duration::from_millis(500);
 const SCHEMA: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"},
@@ -92,13 +92,14 @@ impl Demo {
         Ok(demo)
     }
 
-    /// Writes orders until that fails, as it does after the user has changed the topic.
+    /// Writes orders until a write fails, which can happen after the user has changed the topic.
     pub(super) async fn run(mut self) -> Result<Infallible, String> {
         let mut owns_group = true;
         loop {
             tokio::time::sleep(PAUSE).await;
             self.write(1).await?;
-            // A commit is refused while the user's own consumer is in the group, which is theirs from then on.
+            // A commit is rejected while the user's own consumer is in the group. From then on, the demo leaves the
+            // group to the user.
             owns_group = owns_group && self.commit().await.is_ok();
         }
     }
@@ -132,7 +133,7 @@ impl Demo {
             .map_err(text)
     }
 
-    /// The group has read half of the orders, unless the user has moved it further.
+    /// Commits the group's offsets at half of the orders, unless the user has already moved them further.
     async fn commit(&self) -> Result<(), String> {
         let committed = self.client.group_offsets(GROUP).await.map_err(text)?;
         let offset = Offset::new(self.orders / i64::from(PARTITIONS) / 2);
@@ -150,7 +151,7 @@ impl Demo {
     }
 }
 
-/// Another client sends a timestamp in microseconds, so that there is a finding to look at.
+/// Sends a timestamp in microseconds from a second client, so that the demo has a finding to show.
 async fn send_wrong_timestamp(kafka: &[String]) -> Result<(), String> {
     let mut options = chronik_client::ClientOptions::default();
     options.connection.client_id = "old-importer".to_owned();
@@ -173,7 +174,8 @@ async fn send_wrong_timestamp(kafka: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// Commands find a registry only on a fixed port. But another program on that port must not stop a first run.
+/// Returns the registry's usual address if it is free, because commands look there by default. Otherwise the system
+/// chooses a port, so that another program on that port does not prevent a first run.
 pub(super) fn registry_address() -> &'static str {
     if std::net::TcpListener::bind(USUAL_REGISTRY).is_ok() {
         USUAL_REGISTRY
@@ -182,7 +184,7 @@ pub(super) fn registry_address() -> &'static str {
     }
 }
 
-/// Things to try, as commands that can be pasted.
+/// Returns suggestions of what to try, as commands that can be pasted.
 pub(super) fn suggestions(bootstrap: &str, http: Option<&str>, registry: Option<&str>) -> String {
     let registry = registry
         .filter(|url| !url.ends_with(USUAL_REGISTRY))
@@ -190,7 +192,7 @@ pub(super) fn suggestions(bootstrap: &str, http: Option<&str>, registry: Option<
         .unwrap_or_default();
     let program = std::env::args_os().next().unwrap_or_default();
     let program = shell_word(program.to_string_lossy());
-    // Even the default, because a profile may name another cluster.
+    // The address is passed even if it is the default, because a profile may name another cluster.
     let address = format!(" -b {}", shell_word(bootstrap));
     let last = match http {
         Some(url) => {

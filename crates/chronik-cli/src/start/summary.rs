@@ -35,8 +35,8 @@ impl Summary {
         }
     }
 
-    /// Prints the addresses that the node listens on, and runs the demo, if the command line asks for these.
-    /// Ends only if the demo cannot be set up.
+    /// Prints the addresses that the node listens on and runs the demo, each only if the command line requests it. The
+    /// future completes only if the demo cannot be set up.
     pub fn announce(
         &self,
         kafka: &[SocketAddr],

@@ -21,7 +21,7 @@ use crate::output::{self, note, printable};
 use crate::progress::ProgressLine;
 use crate::{Failure, Outcome, cluster, failure, usage};
 
-/// How long the writer may fail before the command does.
+/// How long the writer may keep failing before the command gives up.
 const OBSTACLE_MAX: Duration = Duration::from_secs(60);
 const ELSEWHERE: &str = "the topic and its backup may still have the records, and a bucket with versioning keeps deleted files";
 
@@ -43,12 +43,12 @@ pub(super) fn command() -> Command {
     cluster::with_json_and_bootstrap(command)
 }
 
-/// What the writers have found.
+/// The rows and files that the table's writers have found for the keys.
 struct Found {
-    /// For each key.
+    /// The number of matching rows for each key.
     rows: Vec<i64>,
     files: i64,
-    /// The rows that may have a key in another version of its schema, and stay.
+    /// The number of rows that are kept although they may have one of the keys in another version of the key's schema.
     other_versions: i64,
     /// Why some files could not be checked.
     damaged: Vec<String>,
@@ -87,7 +87,7 @@ pub(super) fn old_files(until_ms: i64) -> String {
     )
 }
 
-/// Each once, with the text that has given it.
+/// Returns the keys without duplicates, each with the argument that it was parsed from.
 fn keys(args: &ArgMatches) -> Result<Vec<(Vec<u8>, &String)>, Failure> {
     let given = |name| args.get_many::<String>(name).into_iter().flatten();
     let mut keys: Vec<_> = given("key")
@@ -187,7 +187,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     })
 }
 
-/// Repeats the request until it is done.
+/// Repeats the request, and shows the progress, until the erasure is done.
 async fn follow(
     args: &ArgMatches,
     client: &Client,
@@ -265,7 +265,7 @@ async fn follow(
     }
 }
 
-/// When the old files expire, if they are still there after `wait`.
+/// Waits up to `wait` for the old files to be deleted. Returns their expiry time if they still exist.
 async fn await_sweep(
     client: &Client,
     topics: &[String],
@@ -285,7 +285,7 @@ async fn await_sweep(
             )));
         }
         tokio::time::sleep(4 * POLL).await;
-        // The writer may have moved to a node that has come back.
+        // Refresh the metadata, because the writer may have moved to a node that has come back.
         drop(client.metadata(&[]).await);
     }
 }

@@ -1,4 +1,4 @@
-//! `chronik table resume`: lets a topic continue the table of a former topic of its name.
+//! `chronik table resume`: lets a topic continue the table of a former topic with the same name.
 
 use chronik_client::health::{TableState, TableStatus};
 use chronik_client::{Client, ConfigChange};
@@ -56,7 +56,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     })
 }
 
-/// Returns the result as JSON and as text.
+/// Resumes one table, and returns the result as JSON and as text.
 async fn resume(
     args: &ArgMatches,
     client: &Client,

@@ -86,7 +86,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     })
 }
 
-/// Returns the latest state, and the tables that may lack a record from before the call.
+/// Waits up to `wait` for the tables to catch up. Returns the latest status, and the tables that may still lack a
+/// record written before the call.
 async fn await_records(
     client: &Client,
     topics: Option<&[String]>,
@@ -115,7 +116,8 @@ async fn await_records(
         }
         client.tables(Some(&pending), true).await;
         tokio::time::sleep(POLL).await;
-        // A writer may have moved to a node that has come back. The known ones are asked if this fails.
+        // Refresh the metadata, because a writer may have moved to a node that has come back. If the refresh fails, the
+        // nodes already known are polled.
         drop(client.metadata(&[]).await);
     }
 }

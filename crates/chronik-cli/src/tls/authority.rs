@@ -16,7 +16,7 @@ use rcgen::{
 const NAME_PREFIX: &str = "Chronik CA ";
 const DAY_SECONDS: u64 = 86_400;
 const CA_DAYS: u64 = 3653;
-/// Certificates are valid from a little earlier, for machines whose clocks are behind.
+/// How far the start of a certificate's validity is backdated, for machines whose clocks are behind.
 const BACKDATED_SECONDS: u64 = 3600;
 
 /// A CA's certificate and key.
@@ -86,8 +86,8 @@ impl Authority {
         pem("PRIVATE KEY", self.issuer.key().serialized_der())
     }
 
-    /// A new key, its certificate and the CA's, as PEM. With hosts it is a node's, which also connects
-    /// to other nodes; without, a client's.
+    /// Returns a new key, its certificate and the CA's certificate, as PEM. With `hosts`, the certificate is for a
+    /// node, which is both a server and a client of other nodes. Without `hosts`, it is for a client.
     pub(super) fn issue(&self, name: &str, hosts: &[String], days: u32) -> Result<String, String> {
         let not_after = self.not_after.min(now() + u64::from(days) * DAY_SECONDS);
         let mut params = named(

@@ -1,4 +1,4 @@
-//! Gets a topic's last records into the backup before a command deletes them.
+//! Waits for a topic's last records to be uploaded to the backup before a command deletes them.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::args::{duration, option, value};
 use crate::output::note;
 
-/// A longer wait is explained.
+/// How long the command waits silently before it prints what it is waiting for.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) fn wait_option() -> Arg {
@@ -17,7 +17,8 @@ pub(crate) fn wait_option() -> Arg {
     (option("backup-wait", "DURATION", help).default_value("30s")).value_parser(duration)
 }
 
-/// Returns whether there is a backup. One that fails must not keep an operator from freeing a disk, so that is a warning.
+/// Waits for the upload of the topics' last records, and returns whether there is a backup. A failed upload is only a
+/// warning, because it must not keep an operator from freeing disk space.
 pub(crate) async fn await_upload(args: &ArgMatches, client: &Client, names: &[String]) -> bool {
     let limit: Duration = value(args, "backup-wait");
     if limit.is_zero() || !client.begin_backup_of(names).await {
@@ -39,7 +40,8 @@ pub(crate) async fn await_upload(args: &ArgMatches, client: &Client, names: &[St
     true
 }
 
-/// So that `chronik remote list` soon shows the topics as deleted. Otherwise the next round records that.
+/// Starts a backup round, so that `chronik remote list` soon shows the topics as deleted. If that fails, the next
+/// regular round records the deletion.
 pub(super) async fn record_deletion(client: &Client) {
     let _ = timeout(SILENCE_MAX, client.begin_backup_round()).await;
 }

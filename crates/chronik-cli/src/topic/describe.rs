@@ -1,6 +1,6 @@
-//! `chronik topic describe`: everything about topics that their nodes can tell.
+//! `chronik topic describe`: the partitions, offsets, sizes and settings of topics, as their nodes report them.
 //!
-//! Absent where a node cannot be asked: offsets of a partition without a leader, and sizes.
+//! Absent where no node can be queried: the offsets of a partition without a leader, and sizes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use super::super::{Failure, Outcome, cluster};
 use crate::time::rfc3339;
 use cluster::explain;
 
-/// The setting that says what an acknowledgement promises: shown even if nobody set it.
+/// The setting that defines what an acknowledgement guarantees. It is shown even if it has its default value.
 const DURABILITY: &str = "chronik.durability";
 
-/// A topic with all there is to say.
+/// A topic with all the details that the command prints.
 struct Described {
     name: String,
     topic: Topic,
@@ -114,7 +114,7 @@ async fn offsets(
 ) -> Result<BTreeMap<PartitionId, Offset>, Failure> {
     let asked: Vec<_> = partitions.iter().map(|id| (*id, spec)).collect();
     let found = match client.list_offsets(topic, &asked).await {
-        // The start of a tiered partition is in its store, which its leader may not reach.
+        // The log start offset of a tiered partition is in its store, which the leader may be unable to reach.
         Err(error)
             if spec == OffsetSpec::Earliest
                 && error.root().code() == Some(ErrorCode::KafkaStorageError) =>
@@ -137,7 +137,7 @@ async fn offsets(
     Ok(known.collect_btree())
 }
 
-/// What somebody set, wherever that was, and what an acknowledgement promises.
+/// Whether a setting is shown: any setting that was set explicitly, at whatever level, and always the durability.
 fn is_shown(config: &ConfigEntry) -> bool {
     config.source != ConfigSource::Default || config.name == DURABILITY
 }
@@ -264,7 +264,7 @@ impl Described {
     }
 }
 
-/// The dirty part of the closed segments.
+/// Formats the dirty share of the closed segments.
 fn dirty(compaction: &CompactionState) -> String {
     let total = compaction.clean_bytes + compaction.dirty_bytes;
     let percent = (compaction.dirty_bytes * 100).checked_div(total);
@@ -279,7 +279,8 @@ fn compacted(compaction: &CompactionState) -> String {
     match (&compaction.uncleanable, compaction.last) {
         (Some(_), _) => "stopped: corrupt log".to_owned(),
         (None, Some(last)) => rfc3339(last.as_millis()),
-        // The node remembers runs since its start, and the log how far they came.
+        // The node knows only the times of compactions since it started, but the log stores the offset that earlier
+        // ones reached.
         (None, None) if compaction.upto > Offset::ZERO => {
             format!("below offset {}", compaction.upto)
         }
@@ -287,7 +288,7 @@ fn compacted(compaction: &CompactionState) -> String {
     }
 }
 
-/// What goes, and when.
+/// Describes what retention deletes next, and when.
 fn deleted_next(next: &NextDeletion) -> String {
     let what = format!("{} below offset {}", size(next.bytes), next.upto);
     let due = next.due.map(|due| rfc3339(due.as_millis()));

@@ -1,4 +1,4 @@
-//! `chronik topic salvage`: drops the corrupt batches that no replica has intact, and says what they held.
+//! `chronik topic salvage`: drops the corrupt batches that no replica has intact, and reports what they contained.
 
 use std::collections::BTreeSet;
 
@@ -240,7 +240,7 @@ fn consequence(range: &DamagedRange) -> Option<&'static str> {
     }
 }
 
-/// The keys that corrupt batches still show. Any of them may be wrong.
+/// Returns the keys that can still be read from corrupt batches. Any of these keys may be wrong.
 fn keys(sample: &Bytes) -> Vec<String> {
     let batches = BatchIter::new(sample)
         .map_while(Result::ok)

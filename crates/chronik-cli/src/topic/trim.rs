@@ -1,6 +1,6 @@
 //! `chronik topic trim`: deletes the oldest records of a topic with DeleteRecords.
 //!
-//! The new start of every partition is validated before the first one is trimmed.
+//! The new log start offset of every partition is validated before the first partition is trimmed.
 
 use chronik_client::{Client, PlannedTrim, TrimTarget};
 use chronik_io::Clock;
@@ -79,7 +79,7 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
         );
     }
     if !warnings.is_empty() {
-        // A user may lack DescribeConfigs.
+        // An error of this check is ignored, because the user may lack DescribeConfigs.
         if let Ok(Some(obstacle)) = chronik_deletions::trim_obstacle(&client, &topic).await {
             return Err(failure(format!(
                 "cannot trim {topic}: {obstacle} (POLICY_VIOLATION)"

@@ -1,7 +1,9 @@
-//! `chronik txn abort`: through the coordinator by transactional id, or a hanging transaction by its offset.
+//! `chronik txn abort`: aborts a transaction through its coordinator, by transactional id, or aborts a hanging
+//! transaction by its start offset.
 //!
-//! A marker is written only for a hanging transaction. One that a coordinator manages could still commit
-//! in its other partitions, and would be torn. Both forms check again after the confirmation.
+//! An abort marker is written directly only for a hanging transaction. A transaction that a coordinator manages could
+//! still commit in its other partitions, which would break its atomicity. Both forms check the transaction again after
+//! the user's confirmation.
 
 use chronik_client::{Client, DescribedTransaction, OpenTransaction, OpenTransactions};
 use chronik_types::words::shell_word;
@@ -140,7 +142,7 @@ async fn with_marker(args: &ArgMatches, client: &Client) -> Outcome {
     output::result(args, &open.json(), &text)
 }
 
-/// The hanging transaction that starts at a position, or why no marker may be written.
+/// Returns the hanging transaction that starts at a position, or the reason why no abort marker may be written.
 fn hanging_at(found: &OpenTransactions, at: &Position) -> Result<OpenTransaction, String> {
     let name = format!("{}-{}", at.topic, at.partition);
     if found.unchecked.contains(&(at.topic.clone(), at.partition)) {

@@ -1,6 +1,6 @@
 //! Finds the keys that were deleted at the target, and whose tombstones compaction has removed since.
 //!
-//! The source still has their old values. It gets new tombstones for them, before all other records.
+//! The source still has the old values of these keys, so new tombstones are written to it before all other records.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,7 +14,7 @@ use crate::endpoint::Endpoint;
 use crate::reader::{ReadError, Reader};
 use crate::route::{Bounds, Partition};
 
-/// The hashes of the keys that the target has a record of.
+/// The hashes of the keys that have a record at the target.
 pub(super) struct Keys(BTreeSet<u64>);
 
 fn hash(key: &Bytes) -> u64 {
@@ -24,7 +24,8 @@ fn hash(key: &Bytes) -> u64 {
 }
 
 impl Keys {
-    /// `None` unless compaction has removed a record that came after the promotion.
+    /// Reads the target's keys. Returns `None` unless compaction has removed a record that was written after the
+    /// promotion.
     pub(super) async fn of_target(
         target: &Endpoint,
         partition: &Partition,
@@ -51,7 +52,7 @@ impl Keys {
         record.value.is_none() && record.key.as_ref().is_some_and(|key| self.lacks(key))
     }
 
-    /// The keys that have a value in this range of the source, and no record at the target.
+    /// Returns the keys that have a value in this offset range of the source, but no record at the target.
     pub(super) async fn deleted(
         &self,
         source: &Endpoint,
@@ -62,7 +63,7 @@ impl Keys {
         let mut deleted = BTreeSet::new();
         while let Some(record) = reader.next_record().await? {
             match (record.key.filter(|key| self.lacks(key)), record.value) {
-                // A slice would keep its whole response in memory.
+                // The key is copied, because a slice would keep the whole fetch response in memory.
                 (Some(key), Some(_)) => drop(deleted.insert(Bytes::copy_from_slice(&key))),
                 (Some(key), None) => drop(deleted.remove(&key)),
                 (None, _) => {}

@@ -1,7 +1,8 @@
-//! The way back of one partition.
+//! Copies one partition back to the source.
 //!
-//! The source gets the target's committed records without gaps, so the n-th of them since the promotion has the
-//! n-th offset after the source's end at that time, its abort markers, and the tombstones of [`super::deleted`].
+//! The target's committed records are written to the source without gaps. So the n-th such record since the promotion
+//! gets the n-th offset after a base. That base is the source's end at the promotion, plus its later abort markers and
+//! the tombstones of [`super::deleted`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -18,21 +19,21 @@ use crate::migration::Migration;
 use crate::reader::{ReadError, Reader};
 use crate::route::{Bounds, Partition};
 
-/// In the key of a control record, after its version.
+/// The type field of a commit marker, which follows the version in the key of a control record.
 const COMMIT_MARKER: [u8; 2] = [0, 1];
 
 pub(super) struct Return {
     pub(super) partition: Partition,
-    /// Whether the target's log starts after the end at the promotion.
+    /// Whether the target's log start offset is beyond the end offset at the promotion.
     pub(super) is_trimmed: bool,
-    /// The target's offsets that the source lacks.
+    /// The target's offset range whose records the source still lacks.
     rest: Range<i64>,
-    /// The source's offsets of the records that are copied back.
+    /// The source's offset range of the records that have been copied back.
     copied: Range<i64>,
     promoted_end: i64,
     /// The keys that need a new tombstone.
     deleted: BTreeSet<Bytes>,
-    /// The groups' offsets that no record has reached yet.
+    /// The groups' offsets at the target that are not translated yet, because copying has not reached them.
     positions: BTreeSet<i64>,
     translated: BTreeMap<i64, i64>,
 }
@@ -48,13 +49,14 @@ async fn next(reader: &mut Reader<'_>) -> Result<Option<Record>, String> {
     reader.next_whole().await.map_err(text)
 }
 
-/// The source may have replaced the timestamp.
+/// Whether two records are equal. Timestamps are not compared, because the source may have replaced them.
 fn is_same(a: &Record, b: &Record) -> bool {
     (&a.key, &a.value, &a.headers) == (&b.key, &b.value, &b.headers)
 }
 
 impl Return {
-    /// The error says why the source cannot be continued.
+    /// Compares the partition in both clusters, and finds where copying back continues. The error says why the source's
+    /// partition cannot be continued.
     pub(super) async fn compare(
         migration: &Migration<'_>,
         partition: &Partition,
@@ -108,7 +110,8 @@ impl Return {
             let their = their_next.take_if(|record| record.offset == offset);
             let our = next(&mut ours).await?.filter(|our| match &their {
                 Some(their) => is_same(our, their),
-                // The source's retention or compaction has removed it. The last record must still be there.
+                // The source's retention or compaction has removed the record at this offset. That is accepted only if
+                // a later record still exists.
                 None => their_next.is_some(),
             });
             let Some(our) = our else {
@@ -128,7 +131,8 @@ impl Return {
         Ok(this)
     }
 
-    /// Gives the target's record at this offset the next offset of the source.
+    /// Maps the target's record at `offset` to the next offset of the source, and translates the groups' offsets up to
+    /// that record.
     fn pass(&mut self, offset: i64) {
         while let Some(position) = self
             .positions
@@ -175,7 +179,8 @@ impl Return {
         writer.flush().await
     }
 
-    /// The source's offset for a group's offset at the target, once all is written.
+    /// Translates a group's offset at the target to the source's offset. It is valid only after all records are
+    /// written.
     pub(super) fn translate(&self, offset: i64) -> i64 {
         match self.translated.get(&offset) {
             _ if offset < self.promoted_end => offset,
@@ -185,8 +190,8 @@ impl Return {
     }
 }
 
-/// The end of the last abort marker in a range that has no committed record. After a forced promotion, the source
-/// aborts the transactions that were open.
+/// Returns the offset after the last abort marker in a range that has no committed record. Such markers exist after a
+/// forced promotion, when the source aborts the transactions that were open.
 async fn aborted_end(
     source: &Endpoint,
     partition: &Partition,

@@ -1,7 +1,7 @@
-//! Writes records to one partition of the source, at the offsets that they are expected to get.
+//! Writes records to one partition of the source, and checks that they get the expected offsets.
 //!
-//! Keeps: one idempotent batch is in flight, and none follows a failure. What the source has is therefore always
-//! a beginning of the records, which a producer with a queue does not promise.
+//! Invariant: at most one idempotent batch is in flight, and no batch is sent after a failure. So the source always has
+//! a prefix of the records, which a producer with a send queue does not guarantee.
 
 use bytes::Bytes;
 use chronik_client::{ClientError, ProducerIdentity};
@@ -15,7 +15,7 @@ use crate::requests::SERVER_TIMEOUT_MS;
 use crate::route::{Fault, Partition, Route};
 
 const BATCH_BYTES_MAX: usize = 512 << 10;
-/// More than the lengths and deltas of a record or of a header take.
+/// An upper bound on the bytes that the lengths and deltas of a record or a header take.
 const FRAMING_BYTES: usize = 36;
 /// The last version of Produce with topic names.
 const PRODUCE_BY_NAME: i16 = 12;
@@ -31,7 +31,7 @@ pub(super) struct Writer<'a> {
     partition: Partition,
     producer: ProducerIdentity,
     sequence: i32,
-    /// Before compression.
+    /// The size limit of a batch before compression.
     batch_bytes: usize,
     open: Option<OpenBatch>,
     on_written: &'a dyn Fn(u64),
@@ -60,14 +60,15 @@ impl<'a> Writer<'a> {
             partition,
             producer,
             sequence: 0,
-            // Compression can make a batch a little larger.
+            // Stay below the topic's limit, because compression can make a batch a little larger.
             batch_bytes: limit.map_or(BATCH_BYTES_MAX, |limit| BATCH_BYTES_MAX.min(limit / 4 * 3)),
             open: None,
             on_written,
         }
     }
 
-    /// A record keeps its compression, without which it may not fit the topic's limit.
+    /// Adds a record to the open batch. The record keeps its codec, because uncompressed it may exceed the topic's
+    /// limit.
     pub(super) async fn push(
         &mut self,
         offset: i64,
@@ -120,7 +121,7 @@ impl<'a> Writer<'a> {
             };
             let written = written.await;
             if written.is_err() {
-                // The next attempt then knows the new leader.
+                // Refresh the routes, so that the next attempt goes to the new leader.
                 source.routes(partitions).await;
             }
             vec![written]
@@ -142,7 +143,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Returns the batch's offset.
+/// Sends a batch, and returns its base offset.
 async fn produce(source: &Endpoint, route: Route, batch: Bytes) -> Result<i64, ClientError> {
     let api = ApiKey::Produce;
     let partition = route.partition;

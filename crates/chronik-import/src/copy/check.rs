@@ -1,4 +1,4 @@
-//! Whether copies can go on, found out from the clusters alone. Changes nothing.
+//! Checks whether copying can continue, using only the state of the two clusters. Changes nothing.
 
 use chronik_client::OffsetSpec::{Earliest, Latest};
 use chronik_types::IsolationLevel::ReadUncommitted;
@@ -7,7 +7,8 @@ use super::locate::{Tail, tails};
 use crate::endpoint::Endpoint;
 use crate::route::{Fault, Partition, Results};
 
-/// One attempt. A partition fails as its copy would: for good if the source no longer has its last batch.
+/// Checks each partition once, without retries. A partition gets the fault that copying it would get, which is
+/// permanent if the source no longer has the copy's last batch.
 pub(crate) async fn can_continue(
     source: &Endpoint,
     target: &Endpoint,
@@ -32,7 +33,8 @@ pub(crate) async fn can_continue(
                 },
             ))
         });
-    // What the target refuses this user says nothing about the copy.
+    // Faults at the target count as transient, because a permission that this user lacks there says nothing about the
+    // copy.
     let copied = tails(target, asked.collect()).await.into_iter();
     let copied: Vec<_> = copied
         .map(|tail| tail.map_err(|fault| Fault::Transient(fault.to_string())))

@@ -1,7 +1,7 @@
-//! How far one partition is copied, and what a Fetch response adds to it. No I/O.
+//! Tracks how far one partition is copied, and decides what to import from a Fetch response. No I/O.
 //!
-//! Keeps: after every start and every change of a leader, the source must still have the copy's last
-//! batch before anything is imported or deleted. So two histories are never joined.
+//! Invariant: after every start and every leader change, the source must still have the copy's last batch before
+//! anything is imported or deleted. So two diverged logs are never joined.
 
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use chronik_types::Instant;
 
 use crate::requests::{Import, Imported};
 
-/// An older Kafka can compact away the last batches of a log, and then returns nothing below its high
-/// watermark. After this long the copy skips those offsets.
+/// How long the copy waits before it skips offsets for which the source returns no batch. An older Kafka can compact
+/// away the last batches of a log, and then returns nothing below its high watermark.
 const EMPTY_END_WAIT: Duration = Duration::from_secs(3);
 
-/// What is compared of a batch on both sides. The producer is not, because the import rewrites it.
+/// The fields of a batch that are compared between the source and the target. The producer is not compared, because the
+/// import rewrites it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Fingerprint {
     base: i64,
@@ -47,7 +48,7 @@ impl Fingerprint {
     }
 }
 
-/// Both sides of a partition at one moment.
+/// The offsets of a partition at the source and at the target, at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Position {
     pub(super) source_start: i64,
@@ -67,31 +68,33 @@ pub(super) struct Fetched {
     pub(super) may_end_empty: bool,
 }
 
-/// What a response leads to.
+/// The outcome of processing one Fetch response.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Step {
     pub(super) import: Option<Import>,
     /// Offsets that the source deleted before they were copied.
     pub(super) skipped: Option<std::ops::Range<i64>>,
-    /// Set once: compaction has removed records after a batch of this time, at which the copy resumed.
+    /// The timestamp of the batch at which the copy resumed, if compaction has removed records after that batch. It is
+    /// reported only once.
     pub(super) compacted_since: Option<i64>,
 }
 
-/// All ends are exclusive.
+/// The copy position of one partition. All end offsets are exclusive.
 #[derive(Debug, Default)]
 pub(super) struct Cursor {
     pub(super) source_end: i64,
     source_start: i64,
-    /// The target's offsets once the imports in flight have succeeded.
+    /// The target's start and end offsets as they will be once the imports in flight have succeeded.
     sent_start: i64,
     pub(super) sent_end: i64,
     committed_start: i64,
     pub(super) committed_end: i64,
     /// The batch that ends at `sent_end`.
     pub(super) tail: Option<Fingerprint>,
-    /// Whether the source is known to continue the copy.
+    /// Whether the source's log is known to continue the copy's last batch.
     is_checked: bool,
-    /// Whether the copy has begun, so that a log start beyond its end is a loss.
+    /// Whether copying has begun. From then on, a source log start offset beyond the copy's end means that records were
+    /// lost.
     has_begun: bool,
     reported_skip: i64,
     was_located: bool,
@@ -100,7 +103,7 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    /// Continues from what both sides report. Imports in flight are forgotten.
+    /// Resets the cursor to the offsets that both clusters report. Imports in flight are forgotten.
     pub(super) fn locate(&mut self, position: Position) -> Result<(), String> {
         let Position { target, tail, .. } = position;
         (self.committed_start, self.committed_end) = (target.start, target.end);
@@ -126,18 +129,18 @@ impl Cursor {
         (self.sent_end - i64::from(!self.is_checked)).max(self.source_start)
     }
 
-    /// The offsets that the source has and the target has not committed.
+    /// The number of offsets that the source has and the target has not committed.
     pub(super) fn lag(&self) -> u64 {
         let copied = self.committed_end.max(self.source_start);
         u64::try_from(self.source_end.saturating_sub(copied)).unwrap_or(0)
     }
 
-    /// Whether the target has committed the source's log start, and everything below `goal`.
+    /// Whether the target has committed the source's log start offset, and all offsets below `goal`.
     pub(super) fn has_reached(&self, goal: i64) -> bool {
         self.is_checked && self.committed_end >= goal && self.committed_start >= self.source_start
     }
 
-    /// An import that changes nothing, but fails once the topic is promoted.
+    /// Returns an import that changes nothing, but fails once the topic is promoted.
     pub(super) fn probe(&self) -> Import {
         Import {
             expected_end: self.sent_end,
@@ -150,7 +153,7 @@ impl Cursor {
         self.committed_end = self.committed_end.max(imported.end);
     }
 
-    /// Takes the response to a Fetch at [`Self::fetch_offset`]. An error stops the partition.
+    /// Processes the response to a Fetch at [`Self::fetch_offset`]. An error stops the partition.
     pub(super) fn on_fetched(&mut self, now: Instant, fetched: &Fetched) -> Result<Step, String> {
         let expected_end = self.sent_end;
         let asked = self.fetch_offset();
@@ -180,7 +183,8 @@ impl Cursor {
         if !self.is_checked {
             return Ok(step);
         }
-        // A start that has passed the fetch offset is found by the next Fetch, which is out of range.
+        // A log start offset beyond `sent_end` is clamped here. The next Fetch detects it, because that Fetch is out of
+        // range.
         let start = fetched.log_start.min(self.sent_end);
         self.source_start = self.source_start.max(start);
         let log_start = self.source_start.min(self.sent_end);
@@ -202,14 +206,14 @@ impl Cursor {
         Ok(step)
     }
 
-    /// The whole batches of a response that the copy lacks.
+    /// Returns the complete batches of a response that the copy lacks.
     fn take_batches(&mut self, records: &Bytes, step: &mut Step) -> Result<Bytes, String> {
         let mut first = None;
         let mut last = None;
         for batch in BatchIter::new(records) {
             let (at, header) = match batch {
                 Ok(batch) => batch,
-                // The batches before it are copied first.
+                // The batches before the unreadable one are copied first, and the next Fetch reports the error.
                 Err(_) if first.is_some() => break,
                 Err(error) => return Err(unreadable(self.sent_end, &error)),
             };
@@ -257,7 +261,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// Whether the source has no batch from the offset `asked` up to its high watermark.
+    /// Whether the source has no batch from `fetch_offset` up to its high watermark.
     fn ends_empty(&mut self, now: Instant, fetched: &Fetched, asked: i64) -> bool {
         let end = fetched.high_watermark;
         if end <= asked {

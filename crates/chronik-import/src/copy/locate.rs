@@ -1,7 +1,7 @@
-//! Finds the leaders and offsets of partitions on both sides, and the last batch of each copy.
+//! Finds the leaders and offsets of partitions in both clusters, and the last batch of each copy.
 //!
-//! The target comes first: its end then never exceeds the source's unless the source was truncated, and a
-//! promotion is noticed although the source is gone.
+//! The target is queried first. So its end offset never exceeds the source's unless the source was truncated, and a
+//! promotion is noticed even if the source is gone.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::endpoint::Endpoint;
 use crate::requests::{self, FetchLimits};
 use crate::route::{Fault, Partition, Results, Route, Side, with_nothing};
 
-/// Partitions in one request for last batches.
+/// The maximum number of partitions in one Fetch for last batches.
 const TAILS_PER_REQUEST: usize = 256;
 const TAIL_LIMITS: FetchLimits = FetchLimits {
     bytes: 2 << 20,
@@ -26,11 +26,12 @@ const TAIL_LIMITS: FetchLimits = FetchLimits {
 pub(super) struct Located {
     pub(super) position: Position,
     pub(super) source: Route,
-    /// To the target's leader.
+    /// The connection to the partition's leader at the target.
     pub(super) target: Connection,
 }
 
-/// `known` has the last batch that was sent to each partition, which often saves reading it.
+/// Locates each partition in both clusters. `known` has the last batch that was sent to each partition, which often
+/// saves reading that batch from the target.
 pub(super) async fn locate(
     source: Endpoint,
     target: Endpoint,
@@ -92,7 +93,8 @@ pub(super) enum Tail {
     Before(i64),
 }
 
-/// `None` for a partition in which no batch ends at that offset.
+/// Returns the fingerprint of each requested last batch, or `None` for a partition in which no batch ends at the
+/// requested offset.
 pub(super) async fn tails(
     endpoint: &Endpoint,
     asked: Results<(Route, Tail)>,
@@ -112,7 +114,7 @@ async fn read_tails(
     let unread = Fault::Transient(format!(
         "{side}: the last batch of the copy was not returned"
     ));
-    // The source has more records after that batch.
+    // Fetch only a little from the source, because it has more records after that batch, which are not needed.
     let partition_bytes = if side == Side::Source {
         64 << 10
     } else {
@@ -148,7 +150,7 @@ async fn read_tails(
                     let is_last = header.last_offset() == wanted.1;
                     results[index] = Ok(is_last.then(|| Fingerprint::of(&header, &records)));
                 }
-                // The response was full.
+                // The response was full, so this partition is requested again.
                 Some(Err(_)) | None => left_out.push((index, wanted)),
             }
         }

@@ -1,4 +1,4 @@
-//! The figures of a copy: while it runs, and at its end.
+//! The statistics of a copy: its progress while it runs, and the report at its end.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,34 +9,34 @@ use super::{Slot, State};
 use crate::observer::CopyProgress;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The rate is that of this many intervals.
+/// The number of intervals over which the rate is averaged.
 const SAMPLES: usize = 10;
-/// A fault that passes sooner, such as a change of leader, is not shown.
+/// How long a fault must last before it is shown. Shorter faults, such as a leader change, are not shown.
 const SHOWN_AFTER: Duration = Duration::from_secs(3);
 
-/// A partition that has stopped for good.
+/// A partition whose copying has stopped permanently.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoppedPartition {
-    /// Its topic.
+    /// The topic's name.
     pub topic: String,
-    /// Its number.
+    /// The partition's number.
     pub partition: i32,
-    /// Why it has stopped.
+    /// Why copying has stopped.
     pub reason: String,
 }
 
 /// What a copy has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopyReport {
-    /// Committed by the target in this run.
+    /// The bytes that the target has committed in this run.
     pub bytes: u64,
     /// The duration of the run.
     pub elapsed: Duration,
-    /// All selected partitions.
+    /// The number of selected partitions.
     pub partitions: usize,
-    /// Those whose topic is promoted.
+    /// The number of partitions whose topic is promoted.
     pub promoted: usize,
-    /// The offsets that the source has and the target lacks, without stopped partitions.
+    /// The number of offsets that the source has and the target lacks, not counting stopped partitions.
     pub lag: u64,
     /// The topic, number and reason of each partition that has stopped.
     pub stopped: Vec<StoppedPartition>,
@@ -76,7 +76,7 @@ impl Meter {
         self.bytes += bytes as u64;
     }
 
-    /// `None` until the next sample is due.
+    /// Returns the current progress, or `None` if the next sample is not due yet.
     pub(super) fn sample(&mut self, now: Instant, slots: &[Slot]) -> Option<CopyProgress> {
         let (&(since, before), &(last, _)) = self.samples.front().zip(self.samples.back())?;
         if now.since(last) < INTERVAL {
@@ -133,7 +133,8 @@ impl Meter {
     }
 }
 
-/// By each partition's bytes per offset so far, or else by those of all.
+/// Estimates the bytes left to copy from each partition's bytes per offset so far. A partition of which nothing was
+/// fetched yet uses the average of all partitions.
 fn bytes_left(slots: &[Slot]) -> f64 {
     let bytes: u64 = slots.iter().map(|slot| slot.bytes).sum();
     let offsets: u64 = slots.iter().map(|slot| slot.offsets).sum();

@@ -3,10 +3,13 @@
 //! ```text
 //! for some groups of each coordinator: read the target ─► read the source ─► do the topics still import? ─► write
 //! ```
-//! Keeps: only the source's own offsets are written, also beyond the copy's end, and never for a group that has members.
-//! A promotion's offsets are not overwritten by older ones: it writes them after the source was quiet for its
-//! idle time, and nothing is sent here later than [`FRESH`] after it was read.
-//! Absent: a fence for a commit that was sent in time, but hangs in the target during a whole promotion.
+//! Invariants: only offsets that were committed at the source are written, even if they are beyond the copy's end, and
+//! never
+//! for a group that has members. Older offsets do not overwrite those of a promotion: a promotion writes its offsets
+//! after
+//! the source was quiet for the idle time, and this module sends no offset later than [`OFFSET_AGE_MAX`] after reading
+//! it.
+//! Absent: fencing a commit that was sent in time, but is stuck in the target during a whole promotion.
 
 mod deleted;
 mod recorded;
@@ -28,7 +31,7 @@ use crate::groups::{GROUPS_AT_ONCE, has_members, set_start_offsets};
 use crate::migration::Migration;
 use crate::topic_copy::TopicCopy;
 
-/// Half of a promotion's default idle time.
+/// How long after reading an offset it may still be sent. It is half of a promotion's default idle time.
 const FRESH: Duration = Duration::from_secs(1);
 const GROUPS_PER_STEP: usize = 4 * GROUPS_AT_ONCE;
 const STEPS_AT_ONCE: usize = 8;
@@ -36,7 +39,7 @@ const STEPS_AT_ONCE: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Outcome {
     Complete,
-    /// The next attempt may copy the rest.
+    /// Some offsets were not copied, and the next attempt may copy them.
     Delayed,
     Refused,
 }
@@ -45,7 +48,7 @@ pub(super) enum Outcome {
 #[derive(Default)]
 struct Failures {
     is_delayed: bool,
-    /// By the error.
+    /// The groups whose offsets were rejected, keyed by the error.
     refused: BTreeMap<String, Vec<String>>,
 }
 
@@ -53,7 +56,7 @@ impl Failures {
     fn add(&mut self, endpoint: &Endpoint, group: &str, error: &ClientError) {
         use ErrorCode::{NonEmptyGroup, RebalanceInProgress, UnknownMemberId};
         let reason = match error.code() {
-            // A member has joined meanwhile.
+            // A member has joined the group meanwhile, so the group is skipped without a failure.
             Some(UnknownMemberId | NonEmptyGroup | RebalanceInProgress) => return,
             _ if may_pass(error) => return self.is_delayed = true,
             Some(code) => code.to_string(),
@@ -67,8 +70,8 @@ impl Failures {
 /// The partition counts of the copies, by name.
 type Counts<'a> = BTreeMap<&'a str, i32>;
 
-/// What to write of a group's offsets at the `source`. One that has not changed there since it was `seen` stays as
-/// it is at the target, where its consumers may have moved.
+/// Returns the offsets in `source` that must be written to the target. An offset that has not changed at the source
+/// since `seen` is left alone at the target, where the group's consumers may have moved it.
 fn changes(source: &Commits, seen: Option<&Commits>, target: Option<&Commits>) -> Commits {
     let changed = source.iter().filter(|(partition_key, commit)| {
         let seen = seen.and_then(|commits| commits.get(*partition_key));
@@ -82,7 +85,7 @@ fn changes(source: &Commits, seen: Option<&Commits>, target: Option<&Commits>) -
     (changed.map(|(partition_key, commit)| (partition_key.clone(), commit.clone()))).collect_btree()
 }
 
-/// Of the importing copies whose originals the source still has.
+/// Returns the partition counts of the copies that are still importing and whose originals the source still has.
 fn counts<'a>(source: &Endpoint, topics: &'a [Arc<TopicCopy>]) -> Counts<'a> {
     let originals = source.client.cluster();
     let followed = topics.iter().filter(|copy| {
@@ -99,9 +102,9 @@ fn counts<'a>(source: &Endpoint, topics: &'a [Arc<TopicCopy>]) -> Counts<'a> {
 pub(super) struct Offsets {
     /// The source's offsets when they were last copied, by group.
     seen: BTreeMap<String, Commits>,
-    /// Those that it has no longer shown since.
+    /// The copied offsets that the source no longer reports, by group.
     vanished: BTreeMap<String, Commits>,
-    /// The value of `chronik.import.groups` that each topic has, once those were read.
+    /// Each topic's value of `chronik.import.groups`, or `None` until these values have been read.
     recorded: Option<BTreeMap<String, String>>,
 }
 
@@ -117,7 +120,7 @@ impl Offsets {
         self.recall(target, topics).await?;
         let mut groups = source.client.list_groups().await.map_err(Error::Source)?;
         groups.retain(|group| brings_share_groups || !group.is_share_group());
-        // The list is sorted by name.
+        // `groups` is sorted by name, which the binary search relies on.
         self.seen.retain(|name, commits| {
             let is_listed = groups
                 .binary_search_by(|group| group.group.cmp(name))
@@ -139,7 +142,7 @@ impl Offsets {
             .map(|group| (group.group.clone(), group)))
         .collect_btree();
         groups.retain(|group| !existing.get(&group.group).is_some_and(has_members));
-        // A step then waits for one coordinator of the source.
+        // Sort by coordinator, so that each step waits for only one coordinator of the source.
         groups.sort_by_key(|group| group.coordinator);
         let failures = RefCell::<Failures>::default();
         let counts = counts(source, topics);
@@ -189,7 +192,8 @@ impl Offsets {
         self.seen.insert(name, commits);
     }
 
-    /// `groups` are the source's, and `existing` the target's. Returns the offsets of those that were copied.
+    /// Copies the offsets of the source's `groups`. `existing` has the target's groups. Returns the source's offsets of
+    /// the groups that were copied.
     async fn copy_some(
         &self,
         migration: &Migration<'_>,

@@ -1,7 +1,7 @@
-//! Copies the source's ACLs and quotas, and then those that it gains.
+//! Copies the source's ACLs and quotas, and later also the ones that are added at the source.
 //!
-//! Keeps: no Allow is created before every Deny. Nothing is deleted: removing the producers' ACLs is how an
-//! operator fences the source, and they must stay at the target.
+//! Invariants: all Deny ACLs are created before any Allow ACL. Nothing is deleted, because an operator fences the
+//! source by removing the producers' ACLs there, and those ACLs must stay at the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::migration::Migration;
 
 const ACLS_PER_REQUEST: usize = 500;
 
-/// What the source had when it was last copied; `None` for what is not copied.
+/// The ACLs and quotas that the source had when they were last copied. A field is `None` if that kind is not copied.
 pub(super) struct Security {
     acls: Option<BTreeSet<AclBinding>>,
     quotas: Option<BTreeMap<QuotaEntity, QuotaLimits>>,
@@ -57,8 +57,8 @@ fn describe(acl: &AclBinding) -> String {
     format!("{} on {}", acl.principal, acl.name)
 }
 
-/// Whether the target refuses a host that has no effect at the source either. Kafka also reads networks with
-/// brackets, a zone or leading zeros.
+/// Whether an ACL's host is rejected by the target and matches no client at the source either. Networks with brackets,
+/// a zone or leading zeros do not count, because Kafka can parse them.
 fn matches_no_client(host: &str) -> bool {
     let has_leading_zero = |part: &str| part.len() > 1 && part.starts_with('0');
     is_invalid_host(host)
@@ -116,7 +116,7 @@ async fn copy_acls(
     Ok(acls)
 }
 
-/// Returns the ACLs that the target finds invalid.
+/// Creates the ACLs, and returns the ones that the target rejects as invalid.
 async fn create(target: &Client, acls: &[AclBinding]) -> Result<Vec<(String, ClientError)>, Error> {
     let is_invalid = |error: &ClientError| error.code() == Some(ErrorCode::InvalidRequest);
     let mut refused = Vec::new();
@@ -138,7 +138,8 @@ async fn create(target: &Client, acls: &[AclBinding]) -> Result<Vec<(String, Cli
     Ok(refused)
 }
 
-/// A limit that is new to this copy does not replace one that the target has.
+/// Copies the quotas that have changed since `known`. A limit that this run sees for the first time does not replace a
+/// limit that the target already has.
 async fn copy_quotas(
     migration: &Migration<'_>,
     known: &BTreeMap<QuotaEntity, QuotaLimits>,

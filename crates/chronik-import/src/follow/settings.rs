@@ -1,8 +1,9 @@
-//! Repeats changes of the source's settings in their copies.
+//! Applies changes of the source topics' settings to their copies.
 //!
-//! Keeps: a setting is changed only when it has changed at the source, so the operator's own values stay until then, and only
-//! while the topic imports, so cleaning up the source after a promotion deletes nothing here. The copy records what
-//! the source had, so a change between two runs is found too. A retention that the operator has set is never shortened.
+//! Invariants: a setting is changed only when it has changed at the source, so a value that the operator has set at the
+//! target stays until then. A setting is changed only while the topic is importing, so cleaning up the source after a
+//! promotion deletes nothing at the target. The copy records the source's settings, so a change between two runs is
+//! detected too. A retention that the operator has set is never shortened.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
 use crate::topics::replication_factor;
 
 impl Migration<'_> {
-    /// Returns whether the source's settings have changed, or were not recorded.
+    /// Applies the source's changed settings to the copies. Returns whether the source's settings have changed, or were
+    /// not recorded before.
     pub(crate) async fn catch_up_on_settings(&self, copies: &[TopicCopy]) -> Result<bool, Error> {
         let copies: Vec<_> = copies
             .iter()
@@ -45,8 +47,9 @@ impl Migration<'_> {
         Ok(has_changed)
     }
 
-    /// Sets those of the source's `entries` that have changed since `before`. If that is unknown, it sets those
-    /// that only the source's topic has, and with `catches_up` a longer retention. Returns the next value of `before`.
+    /// Applies to the copy the source's `entries` that have changed since `before`. If `before` is unknown, it applies
+    /// the settings that only the source's topic has and, with `catches_up`, also a longer retention. Returns the value
+    /// of `before` for the next call.
     pub(super) async fn repeat_settings(
         &self,
         copy: &TopicCopy,
@@ -83,7 +86,8 @@ impl Migration<'_> {
             };
             is_due && !(is_retention && is_replaced && keeps_more.is_some())
         });
-        // The local retention must stay within the total one. Tiering itself is for the operator to change.
+        // The local retention is copied too, because it must stay within the total retention. Only the operator turns
+        // tiering itself on or off.
         entries.retain(|entry| entry.name != tiering::ENABLED);
         let replicas = target
             .client

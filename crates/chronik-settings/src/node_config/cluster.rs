@@ -1,11 +1,10 @@
-//! The cluster that a node is to be part of, as its own settings say it: who forms it, where this
-//! node listens for the others, and what proves that it belongs to them.
+//! The settings of the cluster that a node belongs to: the nodes that form it, the address on which this node listens
+//! for other nodes, and the secret that proves membership.
 //!
-//! What could never work is refused here, where one line can still say why: addresses that the others
-//! could not reach, no secret where strangers could connect. A list without this node is for those that
-//! say where they are themselves: whether one of them may start, its data directory tells.
-//! Absent: reading the secret's file, which the binary does; and who is a member once there is a
-//! cluster, which its metadata log knows.
+//! Settings that could never work are rejected here, where a one-line error can still explain why: addresses that other
+//! nodes could not reach, or a missing secret although other machines could connect. A voter list may omit this node if
+//! the node sets its own internal address; its data directory then decides whether it may start. Absent: reading the
+//! secret's file, which the binary does; and the membership of an existing cluster, which is in its metadata log.
 
 use std::path::{Path, PathBuf};
 
@@ -23,20 +22,20 @@ const VOTERS: &str = "chronik.voters";
 const JOIN: &str = "chronik.join";
 const LISTENER: &str = "chronik.internal.listener";
 const ADVERTISED: &str = "chronik.internal.advertised.listener";
-/// The previous secret of a cluster that had none. It is too short to be a secret.
+/// The value of the previous secret for a cluster that had no secret. It is too short to be mistaken for a real secret.
 const NO_SECRET: &[u8] = b"none";
-/// Where a node that is in no list would listen for others.
+/// The default internal address of a node that is not in the voter list.
 const INTERNAL_DEFAULT: &str = "127.0.0.1:9192";
 
-/// Where a node is for the others.
+/// A node's addresses for connections from other nodes.
 struct InternalAddresses {
-    /// What it listens on.
+    /// The address that the node listens on.
     internal: Endpoint,
-    /// Where they connect, if that was said.
+    /// The address that other nodes connect to, if the settings determine it.
     reached_at: Option<Endpoint>,
 }
 
-/// What the settings say of the cluster.
+/// The validated cluster settings.
 #[derive(Debug)]
 pub(crate) struct ClusterSettings {
     pub(crate) voters: Vec<Voter>,
@@ -46,7 +45,7 @@ pub(crate) struct ClusterSettings {
 }
 
 impl NodeConfig {
-    /// Takes the value of `chronik.cluster.previous.secret`, or the content of its file.
+    /// Sets the previous secret from the value of `chronik.cluster.previous.secret`, or from the content of its file.
     pub fn take_previous_secret(&mut self, bytes: &[u8]) -> Result<(), String> {
         let is_loopback = self.internal.as_ref().is_none_or(Endpoint::is_loopback);
         let previous = match bytes.trim_ascii() {
@@ -71,7 +70,7 @@ impl NodeConfig {
         (!path.is_empty()).then(|| Path::new(path))
     }
 
-    /// Whether a cluster secret is set; its file may not have been read.
+    /// Whether a cluster secret is set, even if its file has not been read yet.
     pub(crate) fn has_cluster_secret(&self) -> bool {
         !self.cluster_secret.is_empty() || self.cluster_secret_file.is_some()
     }
@@ -103,8 +102,8 @@ impl NodeConfig {
 }
 
 impl Reader<'_> {
-    /// Reads and judges them. What clients are told where nothing else was said comes to
-    /// `advertised`: the host under which the other nodes know this one.
+    /// Reads and validates the cluster settings. If the cluster spans several machines, each wildcard listener without
+    /// an advertised address gets an entry in `advertised`, with the host under which the other nodes reach this node.
     pub(crate) fn cluster(
         &self,
         node_id: NodeId,
@@ -152,8 +151,8 @@ impl Reader<'_> {
         })
     }
 
-    /// Where the secret is, if not in the settings. There must be one if the internal address is
-    /// opened, for what a setting says, and strangers could connect.
+    /// Returns the secret's file, if the secret is not given directly. A secret is required if the internal listener is
+    /// opened and other machines can reach it. `opened_for` is the setting that causes the listener to be opened.
     fn secret_file(
         &self,
         has_secret: bool,
@@ -187,7 +186,7 @@ impl Reader<'_> {
         self.invalid(VOTERS, &text)
     }
 
-    /// Where a node listens that is in no list.
+    /// Returns the addresses of a node that is not in the voter list.
     fn own_addresses(&self) -> Result<InternalAddresses, InvalidSetting> {
         let given = self.endpoints(LISTENER)?.pop();
         let internal = given.map_or_else(|| Endpoint::parse(INTERNAL_DEFAULT), Ok);
@@ -200,7 +199,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Where a node listens that is in the list as `own`.
+    /// Returns the addresses of a node whose entry in the voter list is `own`.
     fn listed_addresses(&self, own: &Endpoint) -> Result<InternalAddresses, InvalidSetting> {
         let given = self.endpoints(LISTENER)?.pop();
         let told = self.endpoints(ADVERTISED)?.pop();
@@ -224,8 +223,9 @@ impl Reader<'_> {
         })
     }
 
-    /// Clients go to every node of a cluster, wherever they first connected. `own` is where the other
-    /// nodes find this one, if that was said.
+    /// Derives the missing advertised addresses, and rejects a node whose listeners are all on loopback, because
+    /// clients connect to every node of a cluster, wherever they bootstrap. `own` is the address at which other nodes
+    /// reach this node, if it is known.
     fn tell_clients(
         &self,
         own: Option<&Endpoint>,
@@ -257,8 +257,8 @@ impl Reader<'_> {
     }
 }
 
-/// A name may stand for an address that only this machine knows it by, of either family, so all are
-/// listened on.
+/// Returns the address to listen on for the voter address `own`. For a host name it is the wildcard address, because on
+/// this machine the name may resolve to an address that other machines do not use, in either IP family.
 fn listens_for(own: &Endpoint) -> Endpoint {
     let mut internal = own.clone();
     if !own.is_loopback() && own.host.parse::<std::net::IpAddr>().is_err() {
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(config.internal.unwrap().address(), "[::]:9192");
         assert_eq!(config.advertised[0].address(), "b:9092");
         assert_eq!(config.cluster_secret_file, Some(PathBuf::from("secret")));
-        // An address is listened on itself.
+        // A voter that is listed by IP address listens on exactly that address.
         let config = given("3").unwrap();
         assert_eq!(config.internal.unwrap().address(), "10.0.0.3:9192");
     }
@@ -447,7 +447,7 @@ mod tests {
         let config = resolve(&[join, place, open, secret]).unwrap();
         assert_eq!(config.join, ["a:9192"]);
         assert_eq!(config.advertised[0].address(), "d:9092");
-        // A lone node opens it only if it was asked to.
+        // A standalone node opens the internal listener only if that listener is set explicitly.
         assert!(resolve(&[("chronik.voters", "1@a:9192")]).is_ok());
         refused(
             &[place],
@@ -467,7 +467,7 @@ mod tests {
             ("chronik.internal.listener", "d:9192"),
         ];
         let joins = [&shared[..], &[("chronik.join", "a:9192")]].concat();
-        // Once it has joined, its directory says to whom it belongs.
+        // After the node has joined, its data directory identifies the cluster, so `chronik.join` is no longer needed.
         for given in [&joins[..], &shared] {
             let config = resolve(given).unwrap();
             assert_eq!(config.voters.len(), 3);

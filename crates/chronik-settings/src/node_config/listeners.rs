@@ -1,11 +1,11 @@
-//! What is set per listener: its security protocol, and settings with Kafka's prefixes.
+//! Per-listener settings: the security protocol, and settings with Kafka's listener prefixes.
 //!
 //! ```text
 //! listener.name.LISTENER.NAME              overrides NAME for one listener
-//! listener.name.LISTENER.MECHANISM.NAME    and for one of its SASL mechanisms
+//! listener.name.LISTENER.MECHANISM.NAME    overrides NAME for one SASL mechanism of a listener
 //! ```
-//! In a prefix, case does not matter, and `.`, `_` and `-` are the same: a variable's name cannot tell
-//! them apart.
+//! In a prefix, case does not matter, and `.`, `_` and `-` are equivalent, because the name of an
+//! environment variable cannot distinguish them.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::table::SETTINGS;
 
 const PREFIX: &str = "listener.name.";
 pub(crate) const PROTOCOLS: &str = "listener.security.protocol.map";
-/// The beginnings of the names that may have a listener's prefix.
+/// A setting may have a listener's prefix only if its name starts with one of these strings.
 const PER_LISTENER: [&str; 7] = [
     "ssl.",
     "chronik.ssl.",
@@ -39,12 +39,12 @@ impl Setting {
             && !self.name.contains(".per.ip")
     }
 
-    /// Finds the row of a name that may have a listener's prefix.
+    /// Finds a setting in the table by its name, which may have a listener's prefix.
     pub fn find(name: &str) -> Option<&'static Self> {
         Self::by_name(name).or_else(|| Some(Self::split_prefixed(name)?.1))
     }
 
-    /// The listener, with its mechanism if any, and the row of a prefixed name.
+    /// Splits a prefixed name into the listener, with its mechanism if any, and the setting.
     pub fn split_prefixed(name: &str) -> Option<(&str, &'static Self)> {
         let rest = name.strip_prefix(PREFIX)?;
         let rows = SETTINGS.iter().filter(|row| row.is_per_listener());
@@ -55,13 +55,13 @@ impl Setting {
         splits.max_by_key(|(_, row)| row.name.len())
     }
 
-    /// The one spelling of a listener's name in a prefix.
+    /// Returns the canonical spelling of a listener's name in a prefix.
     pub fn scope(listener: &str) -> String {
         listener.to_ascii_lowercase().replace(['_', '-'], ".")
     }
 }
 
-/// The one spelling of a prefixed name.
+/// Returns the canonical spelling of a prefixed name.
 pub(crate) fn prefixed(scope: &str, name: &str) -> String {
     format!("{PREFIX}{}.{name}", Setting::scope(scope))
 }
@@ -72,25 +72,26 @@ impl NodeConfig {
         self.protocols.get(listener).copied().unwrap_or_default()
     }
 
-    /// The value of `listener.name.LISTENER.NAME` alone. It may be a password.
+    /// The value of `listener.name.LISTENER.NAME`, without a fallback to the unprefixed setting. It may be a password.
     pub fn listener_override(&self, listener: &str, name: &str) -> Option<&str> {
         self.unmasked(&prefixed(listener, name))
     }
 
-    /// The value of a setting for a listener: with its prefix, or else without. It may be a password.
+    /// The value of a setting for a listener: the prefixed value if it is set, or else the unprefixed value. It may be
+    /// a password.
     pub fn listener_text(&self, listener: &str, name: &str) -> &str {
         let value = self.listener_override(listener, name);
         value.or_else(|| self.unmasked(name)).unwrap_or_default()
     }
 
-    /// The value for one SASL mechanism of a listener: with the prefix of both, or else as
-    /// [`Self::listener_text`]. It may be a password.
+    /// The value of a setting for one SASL mechanism of a listener: the value with both prefixes if it is set, or else
+    /// the result of [`Self::listener_text`]. It may be a password.
     pub fn mechanism_text(&self, listener: &str, mechanism: &str, name: &str) -> &str {
         let value = self.listener_override(&format!("{listener}.{mechanism}"), name);
         value.unwrap_or_else(|| self.listener_text(listener, name))
     }
 
-    /// The prefixed names that are set, in their one spelling.
+    /// The prefixed names that are set, in their canonical spelling.
     pub fn prefixed_names(&self) -> impl Iterator<Item = &str> {
         let names = self.values.keys().map(String::as_str);
         names.filter(|name| name.starts_with(PREFIX))
@@ -126,7 +127,7 @@ impl Reader<'_> {
         Ok(protocols)
     }
 
-    /// A name such as `SSL://` secures only a client listener.
+    /// Rejects a name such as `SSL://` in the other addresses, because it secures only a client listener.
     fn check_no_protocol_in_other_addresses(&self) -> Result<(), InvalidSetting> {
         for setting in [
             "chronik.http.listener",
@@ -149,7 +150,7 @@ impl Reader<'_> {
     }
 }
 
-/// Reads `listener.security.protocol.map`. Names come back in upper case.
+/// Parses `listener.security.protocol.map`. Listener names are returned in upper case.
 pub fn parse_protocol_map(text: &str) -> Result<BTreeMap<String, SecurityProtocol>, String> {
     let mut map = BTreeMap::new();
     for item in text

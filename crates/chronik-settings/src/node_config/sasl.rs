@@ -1,4 +1,4 @@
-//! The settings of SASL, the first admin, delegation tokens and the HTTP login, read and checked.
+//! Reads and validates the settings of SASL, the first admin, delegation tokens and the HTTP login.
 //!
 //! A setting that names a Java class is accepted only if Chronik does what that class does.
 
@@ -19,12 +19,13 @@ use crate::node_config::listeners::prefixed;
 use crate::setting::{InvalidSetting, Source};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
-/// Turns on the ACLs of groups. It has no prefix for a listener, on which a token would escape its groups' DENYs.
+/// The setting that enables ACLs for groups of users. It cannot be set per listener, because on a listener without it a
+/// token would bypass the DENY ACLs of its groups.
 pub const GROUPS_CLAIM: &str = "chronik.sasl.oauthbearer.groups.claim";
 const JAAS: &str = "sasl.jaas.config";
 pub(crate) const ADMIN_USER: &str = "chronik.admin.user";
 const KAFKA_SECURITY: &str = "org.apache.kafka.common.security.";
-/// The server callback handlers whose behaviour is built in, below [`KAFKA_SECURITY`].
+/// The server callback handlers whose behaviour is built in, relative to the package [`KAFKA_SECURITY`].
 const HANDLERS: [&str; 4] = [
     "plain.internals.PlainServerCallbackHandler",
     "scram.internals.ScramServerCallbackHandler",
@@ -61,7 +62,7 @@ impl Mechanism {
         }
     }
 
-    /// Kafka's login module, below [`KAFKA_SECURITY`].
+    /// Kafka's login module, relative to the package [`KAFKA_SECURITY`].
     const fn login_module(self) -> &'static str {
         match self {
             Self::Plain => "plain.PlainLoginModule",
@@ -113,11 +114,13 @@ pub struct SaslListener {
 #[derive(Clone, Default)]
 pub struct OAuthConfig {
     pub jwks_url: String,
-    /// From the `ssl.*` options of the login module, as in Kafka.
+    /// The TLS settings, which come from the `ssl.*` options of the login module, as in Kafka.
     pub tls: TlsSettings,
-    /// Empty only with `sasl.oauthbearer.allow.unverified.issuer`: any issuer is accepted.
+    /// The expected issuer. It is empty only with `sasl.oauthbearer.allow.unverified.issuer`, and then any issuer is
+    /// accepted.
     pub issuer: String,
-    /// Empty only with `sasl.oauthbearer.allow.unverified.audience`: any audience is accepted.
+    /// The expected audiences. The list is empty only with `sasl.oauthbearer.allow.unverified.audience`, and then any
+    /// audience is accepted.
     pub audiences: Vec<String>,
     pub subject_claim: String,
     pub groups_claim: Option<String>,
@@ -143,7 +146,7 @@ impl NodeConfig {
         if let Some(admin) = &self.sasl.admin_user
             && self.given(ADMIN_USER).is_none_or(str::is_empty)
         {
-            // DescribeConfigs reports it, so that `chronik acl check` knows this super user.
+            // Store the default name so that DescribeConfigs reports it, and `chronik acl check` knows this super user.
             let default = (admin.clone(), Source::Default);
             self.values.insert(ADMIN_USER.to_owned(), default);
         }
@@ -169,11 +172,12 @@ impl SaslListener {
 }
 
 impl SaslConfig {
-    /// The stored credentials that prove a user's password for a listener. An operator changes only
-    /// those of the mechanisms in use, so another one may hold a password that was revoked.
+    /// Returns the SCRAM mechanisms whose stored credentials may verify a user's password on a listener. An operator
+    /// changes only the credentials of mechanisms that are in use, so any other credential may still hold a revoked
+    /// password.
     ///
-    /// They are those of the listener's SCRAM mechanisms. With PLAIN alone they are those of the node's
-    /// other listeners, or else the user's strongest one.
+    /// The result is the listener's own SCRAM mechanisms. If the listener has PLAIN but no SCRAM, it is the SCRAM
+    /// mechanisms of the node's other listeners, or else the user's strongest credential.
     pub fn password_mechanisms(
         &self,
         listener: &SaslListener,
@@ -245,7 +249,7 @@ impl SaslConfig {
     }
 }
 
-/// Finds values with the most specific prefix that is set.
+/// Looks up the value of a setting under the most specific prefix that is set.
 #[derive(Clone, Copy)]
 struct Lookup<'a> {
     config: &'a NodeConfig,
@@ -313,7 +317,7 @@ impl<'a> Lookup<'a> {
         Ok(enabled)
     }
 
-    /// The options of the mechanism's login module; none if the entry is for another mechanism.
+    /// Returns the options of the mechanism's login module. The map is empty if the entry is for another mechanism.
     fn login_options(self, of: Mechanism) -> Result<BTreeMap<String, String>, InvalidSetting> {
         let Some(text) = self.optional(JAAS) else {
             return Ok(BTreeMap::new());
@@ -361,7 +365,7 @@ impl<'a> Lookup<'a> {
             None => Err(self.invalid(name, "is required, because OAUTHBEARER is enabled")),
         };
         let tls = TlsSettings::from_properties(|name| options.get(name).map(String::as_str));
-        // As in Kafka, an expected value is verified even if the check may be left out.
+        // As in Kafka, an expected value that is set is verified even if `allow.unverified.*` makes it optional.
         let expected = |claim: &str| {
             let name = format!("sasl.oauthbearer.expected.{claim}");
             let waiver = format!("sasl.oauthbearer.allow.unverified.{claim}");
@@ -407,7 +411,8 @@ impl<'a> Lookup<'a> {
         items.filter(|item| !item.is_empty())
     }
 
-    /// The table has checked the range; a negative number becomes 0 for an unsigned type.
+    /// Parses a number whose range the settings table has already validated. A negative number becomes 0 for an
+    /// unsigned type.
     fn number<T: std::str::FromStr + Default>(self, name: &str) -> T {
         self.text(name).parse().unwrap_or_default()
     }
@@ -416,7 +421,7 @@ impl<'a> Lookup<'a> {
         Duration::from_millis(self.number(name))
     }
 
-    /// Names the setting with the prefix that its value has.
+    /// Builds an error that names the setting with the prefix under which its value was set.
     fn invalid(self, name: &str, problem: &str) -> InvalidSetting {
         let of_mechanism = prefixed(&format!("{}.{}", self.listener, self.mechanism), name);
         let mut names = [of_mechanism, prefixed(self.listener, name)].into_iter();
@@ -432,7 +437,7 @@ impl<'a> Lookup<'a> {
     }
 }
 
-/// The options `user_NAME="PASSWORD"`.
+/// Extracts the users from the options of the form `user_NAME="PASSWORD"`.
 fn plain_users(options: BTreeMap<String, String>) -> BTreeMap<String, SecretBytes> {
     let users = options.into_iter().filter_map(|(name, password)| {
         let user = name.strip_prefix("user_")?.to_owned();

@@ -1,16 +1,16 @@
-//! The rows of findings and alerts.
+//! The rows of the settings table for findings and alerts.
 
 use crate::setting::{Kind, Setting, plain};
 
-/// Gets the alerts.
+/// The setting for the URL that receives the alerts.
 pub const URL: &str = "chronik.alerts.url";
-/// Gets the heartbeats.
+/// The setting for the URL that receives the heartbeats.
 pub const HEARTBEAT_URL: &str = "chronik.alerts.heartbeat.url";
-/// The format of alerts.
+/// The setting for the format of alerts.
 pub const FORMAT: &str = "chronik.alerts.format";
-/// Names the cluster in alerts.
+/// The setting for the cluster's name in alerts.
 pub const CLUSTER_NAME: &str = "chronik.alerts.cluster.name";
-/// The length of a round.
+/// The setting for the interval between checks for findings.
 pub const INTERVAL: &str = "chronik.findings.interval.ms";
 
 pub(crate) const SETTINGS: &[Setting] = &[

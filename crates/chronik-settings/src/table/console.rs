@@ -1,4 +1,4 @@
-//! The rows of the web console.
+//! The rows of the settings table for the web console.
 
 use crate::setting::{Kind, Setting, plain};
 

@@ -1,4 +1,4 @@
-//! The rows that belong to no other part of the table.
+//! The rows of the settings table that belong to no other part of it.
 
 use crate::setting::{Kind, MIB, Setting, flag, plain};
 use crate::{authorization, startup_topics};
@@ -6,7 +6,7 @@ use crate::{authorization, startup_topics};
 pub(crate) const PREVIOUS_SECRET: &str = "chronik.cluster.previous.secret";
 pub(crate) const PREVIOUS_SECRET_FILE: &str = "chronik.cluster.previous.secret.file";
 
-/// Kafka's name for reading from a replica of the consumer's rack (KIP-392).
+/// Kafka's selector class that lets a consumer read from a replica in its own rack (KIP-392).
 const RACK_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 const LONG: Kind = Kind::Int(-1, i64::MAX);
@@ -384,7 +384,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     plain(
         "chronik.quorum.round.trip.max.ms",
         "75",
-        // With more, ordinary elections would outlast `quorum::LEADER_CONTACT_TIMEOUT`.
+        // With a higher maximum, ordinary elections would outlast `quorum::LEADER_CONTACT_TIMEOUT`.
         Kind::Int(75, 250),
         "Maximum round-trip time between quorum voters, in milliseconds; identical on every voter. Raise it for voters in several regions: controller failover takes 5 to 15 times this value.",
     ),

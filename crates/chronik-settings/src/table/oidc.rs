@@ -1,4 +1,4 @@
-//! The rows of single sign-on.
+//! The rows of the settings table for single sign-on.
 
 use crate::setting::{Kind, Setting, plain};
 
@@ -18,7 +18,7 @@ pub(crate) const APPLICATION_USERS: &str = "chronik.oidc.application.users";
 pub(crate) const TRUSTSTORE: &str = "chronik.oidc.truststore.location";
 pub(crate) const REFRESH_INTERVAL: &str = "chronik.oidc.refresh.interval.ms";
 
-/// The client as which `chronik login` requests tokens, unless it is given another.
+/// The default OIDC client id with which `chronik login` requests tokens.
 pub const DEFAULT_CLI_CLIENT: &str = "chronik-cli";
 
 pub(crate) const SETTINGS: &[Setting] = &[

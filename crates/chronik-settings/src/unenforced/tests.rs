@@ -1,4 +1,4 @@
-//! Which ignored security settings refuse a start, and which configurations must still start.
+//! Tests which ignored security settings keep a node from starting, and with which configurations it must still start.
 
 use super::*;
 use crate::Source;

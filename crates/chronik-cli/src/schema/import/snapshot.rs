@@ -1,32 +1,34 @@
-//! Everything that a registry has, read with the requests that all registries serve.
+//! A snapshot of a registry's versions and settings, read with requests that all registries support.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_io::task::spawn;
 use chronik_registry_client::{Config, Deleted, Registry, RegistryError, Version, context_of};
 
-/// The context whose settings apply to all others. Registries do not list it.
+/// The context whose settings apply to all other contexts. Registries do not list it.
 const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
 const SCOPES_AT_ONCE: usize = 8;
 
-/// A subject and a version's number.
+/// A subject and a version number.
 pub(super) type Key = (String, i32);
 
-/// A scope is a subject, a context (`:.name:`), or empty for the registry.
+/// A registry's versions, and its settings by scope. A scope is a subject, a context (`:.name:`), or the empty string
+/// for the whole registry.
 #[derive(Default)]
 pub(super) struct Snapshot {
-    /// Each has `deleted` set.
+    /// All versions, including soft-deleted ones. The field `deleted` of each is `Some`.
     pub(super) versions: BTreeMap<Key, Version>,
     /// The scopes that have a configuration of their own.
     pub(super) configs: BTreeMap<String, Config>,
     /// The scopes that have a mode of their own.
     pub(super) modes: BTreeMap<String, String>,
-    /// The highest id that each context with versions has given out, also to versions that are gone.
+    /// The highest id that each context with versions has assigned, including the ids of versions that no longer exist.
     pub(super) highest_ids: BTreeMap<String, i32>,
 }
 
 impl Snapshot {
-    /// Settings cannot be listed, so they are read for the subjects, the contexts and `more_scopes`.
+    /// Reads a snapshot. A registry cannot list its settings, so they are read one by one for the subjects, the
+    /// contexts and `more_scopes`.
     pub(super) async fn read(
         registry: &Registry,
         more_scopes: &[String],
@@ -88,8 +90,9 @@ impl Snapshot {
         Ok(part)
     }
 
-    /// Karapace reports the registry's mode for a subject without one. As the subject's own, it would
-    /// exempt the subject from every later change of the registry's mode.
+    /// Removes the modes that subjects only inherit. Karapace reports the registry's mode for a subject that has no
+    /// mode of its own. If that mode were imported as the subject's own, later changes of the registry's mode would not
+    /// apply to the subject.
     pub(super) fn drop_inherited_modes(&mut self) {
         let mut subjects = self.versions.keys().map(|(subject, _)| subject);
         if subjects.all(|subject| self.modes.contains_key(subject)) {
@@ -128,14 +131,15 @@ impl Snapshot {
             Err(error) if error.is_not_found() => Vec::new(),
             all => all?,
         };
-        // It is read second, so that a version that is registered meanwhile does not appear deleted.
+        // The live versions are read after the full list, so that a version registered between the two requests does
+        // not appear deleted.
         let live = registry.live_versions(subject).await?;
         for number in all {
             let mut version = registry
                 .version(subject, Some(number), Deleted::Included)
                 .await?;
             version.deleted = Some(live.binary_search(&number).is_err());
-            // A registry answers for an alias with the versions of another subject.
+            // For an alias, a registry returns the versions of another subject.
             if version.subject == subject {
                 self.versions.insert((subject.to_owned(), number), version);
             }
@@ -158,7 +162,7 @@ impl Snapshot {
     }
 }
 
-/// `None` from a registry that has no contexts or no modes.
+/// Maps the error of a registry that does not support contexts or modes to `None`.
 fn supported<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
     match result {
         Err(error) if matches!(error.status(), Some(404 | 405 | 422 | 501)) => Ok(None),

@@ -1,4 +1,4 @@
-//! What the cursor imports, skips and refuses.
+//! Tests what the cursor imports, skips and rejects.
 
 use chronik_protocol::{BatchBuilder, Codec};
 
@@ -90,7 +90,7 @@ fn retention_that_overtakes_the_copy_is_reported_once_but_a_trimmed_topic_is_not
     let step = cursor.on_fetched(NOW, &response).unwrap();
     assert_eq!(step.import, import(5, 20, &first));
     assert_eq!(step.skipped, Some(5..20));
-    // The import failed.
+    // The import failed, so the cursor is located again at the target's old offsets.
     let again = Position {
         source_start: 20,
         source_end: 21,

@@ -1,7 +1,8 @@
 //! Deletes the copied offsets that the source no longer has.
 //!
-//! Keeps: only the group's coordinator can say so, because one that is moving lists no group. An offset stays if the
-//! target's consumers have changed it, or if the source has deleted its topic.
+//! Invariant: only the group's coordinator can confirm that an offset is gone, because a coordinator that is moving
+//! lists no groups. An offset is kept if the target's consumers have changed it, or if the source has deleted its
+//! topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,11 +16,13 @@ use crate::groups::{for_each, has_members};
 use crate::migration::Migration;
 use crate::topic_copy::TopicCopy;
 
-/// So that the deletion of many groups does not hold up the offsets of the others.
+/// The maximum number of groups whose offsets are deleted in one round, so that many deletions do not delay copying the
+/// offsets of other groups.
 const GROUPS_PER_ROUND: usize = 256;
 
 impl Migration<'_> {
-    /// Before a promotion. `at_source` are the groups' offsets of these topics. What stays is found by the comparison.
+    /// Deletes the vanished offsets before a promotion. `at_source` has the source's group offsets for these topics.
+    /// The later comparison of the clusters reports any offset that is left.
     pub(crate) async fn delete_vanished_offsets(
         &self,
         topics: &[Arc<TopicCopy>],
@@ -38,7 +41,7 @@ impl Migration<'_> {
 }
 
 impl Offsets {
-    /// `existing` are the target's groups.
+    /// Deletes at the target the copied offsets that the source no longer has. `existing` has the target's groups.
     pub(super) async fn delete_vanished(
         &mut self,
         migration: &Migration<'_>,
@@ -74,7 +77,7 @@ impl Offsets {
             read,
         )
         .await;
-        // After the groups: a topic's deletion takes its offsets with it.
+        // The topics are refreshed after the groups are read, because deleting a topic also deletes its offsets.
         source.client.all_topics().await.map_err(Error::Source)?;
         let followed: Vec<_> = counts(source, topics)
             .into_keys()
@@ -100,7 +103,7 @@ impl Offsets {
                 !kept.contains_key(partition_key) && here.get(partition_key) == Some(copied)
             });
             match delete(&target.client, &existing[&name], &gone).await {
-                // What the source still has is remembered, so that a later deletion is noticed.
+                // The offsets that the source still has are remembered, so that their later deletion is noticed.
                 Ok(()) => {
                     let mut rest = self.vanished.remove(&name).unwrap_or_default();
                     rest.retain(|partition_key, _| kept.contains_key(partition_key));
@@ -113,7 +116,7 @@ impl Offsets {
     }
 }
 
-/// The group goes too once it has no offsets.
+/// Deletes the offsets in `gone`, and then the group itself if it has no offsets left.
 async fn delete(client: &Client, group: &ListedGroup, gone: &Commits) -> Result<(), ClientError> {
     let name = &group.group;
     let partition_keys = gone.keys().collect::<Vec<_>>();
@@ -134,7 +137,7 @@ async fn delete(client: &Client, group: &ListedGroup, gone: &Commits) -> Result<
             .offsets
             .is_empty()
     {
-        // Without the right to that, it expires.
+        // A failure is ignored: without the permission to delete the group, the group expires.
         let _ = client.delete_group(name).await;
     }
     Ok(())

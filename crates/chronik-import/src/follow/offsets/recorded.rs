@@ -1,7 +1,9 @@
-//! Records in each topic which groups were copied, so that a later run can tell them from the target's own.
+//! Records in each topic's configuration which groups were copied, so that a later run can distinguish them from the
+//! target's own groups.
 //!
-//! The value of `chronik.import.groups` is `1;<checksum of a name>;...`, where 1 is its version. Absent: share groups,
-//! and the groups of a topic beyond [`GROUPS_MAX`]. Their deletion is copied only while a copy runs.
+//! The value of `chronik.import.groups` is `1;<checksum of a group name>;...`, where 1 is the format version. Absent:
+//! share groups, and a topic's groups beyond [`GROUPS_MAX`]. The deletion of such a group is copied only if it happens
+//! while a copy runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
 
-/// What fits into one value.
+/// The number of groups that fit into one value.
 const GROUPS_MAX: usize = 3_000;
 
 fn checksum(group: &str) -> String {
@@ -28,8 +30,9 @@ fn parse(value: &str) -> BTreeSet<&str> {
 }
 
 impl Offsets {
-    /// Once: takes the offsets that earlier runs have copied for vanished, until the source shows them. Returns
-    /// their groups. One that has had members at the target has a protocol type.
+    /// On the first call, marks the offsets that earlier runs have copied as vanished, until the source reports them
+    /// again. Returns the target's groups that were examined. A group that has had members at the target is left out,
+    /// and is recognised by having a protocol type.
     pub(super) async fn recall(
         &mut self,
         target: &Endpoint,
@@ -67,7 +70,8 @@ impl Offsets {
             .collect_btree())
     }
 
-    /// What fails, as for a topic that was promoted meanwhile, is tried again in the next round.
+    /// Stores in each topic which groups were copied. A failed update, as for a topic that was promoted meanwhile, is
+    /// retried in the next round.
     pub(super) async fn record(&mut self, target: &Endpoint, topics: &[Arc<TopicCopy>]) {
         let mut by_topic = BTreeMap::<&str, BTreeSet<String>>::new();
         for (name, commits) in self.seen.iter().chain(&self.vanished) {
@@ -76,7 +80,7 @@ impl Offsets {
             }
         }
         let recorded = self.recorded.get_or_insert_default();
-        // A target that has recorded no settings is too old for this.
+        // A copy without recorded source settings is on a target that is too old to store this value.
         let values = topics
             .iter()
             .filter(|copy| copy.followed.is_some())

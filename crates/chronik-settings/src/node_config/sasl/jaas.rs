@@ -106,7 +106,7 @@ fn quoted(quote: char, chars: &mut Peekable<Chars<'_>>) -> Result<String, &'stat
     }
 }
 
-/// Up to three digits, with a value of at most 0o377.
+/// Reads an octal escape: up to three digits, with a value of at most 0o377.
 fn octal(first: char, chars: &mut Peekable<Chars<'_>>) -> char {
     let more = std::iter::from_fn(|| chars.next_if(|c| c.is_digit(8)));
     let digits = std::iter::once(first).chain(more.take(if first <= '3' { 2 } else { 1 }));

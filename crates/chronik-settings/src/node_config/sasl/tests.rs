@@ -1,4 +1,5 @@
-//! The SASL section of a Kafka broker's settings is read, or refused with a reason and without a secret.
+//! Tests that the SASL settings of a Kafka broker are either accepted, or rejected with a reason that reveals no
+//! secret.
 
 use super::*;
 
