@@ -47,7 +47,8 @@ pub(crate) enum Change {
         limits: Vec<(String, Option<f64>)>,
     },
     AddAcl(Acl),
-    /// `credentials` has the iteration counts, in the order of writing. Only a diff lacks the password.
+    /// `credentials` lists each mechanism with its iteration count, in the order in which they are written. `password`
+    /// is `None` only in a diff.
     SetPassword {
         user: String,
         password: Option<Secret>,
@@ -192,7 +193,7 @@ impl Change {
 }
 
 impl Summary {
-    /// Such as `topic orders`.
+    /// The kind and name of the resource, such as `topic orders`.
     pub(crate) fn resource(&self) -> String {
         format!("{} {}", self.kind, self.name).trim_end().to_owned()
     }
@@ -223,7 +224,7 @@ fn transition<T: fmt::Display>(name: &str, from: Option<T>, to: Option<T>) -> St
 
 fn setting_text(target: &ConfigTarget, before: &Overrides, change: &ConfigChange) -> String {
     let name = change.name();
-    // Brokers also hide the settings that they do not know.
+    // Unknown settings count as secret, because brokers hide them too.
     let is_secret =
         *target == ConfigTarget::Cluster && broker_config(name).is_none_or(|row| row.sensitive);
     let shown = |value: &String| {

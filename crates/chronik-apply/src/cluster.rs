@@ -1,4 +1,5 @@
-//! The shell around a plan: reads a cluster, has it check the changes, makes them and reads them back.
+//! The I/O around a plan: reads a cluster's state, validates the changes with the cluster, applies them and reads them
+//! back.
 
 mod check;
 mod execute;
@@ -18,39 +19,39 @@ use crate::plan::Plan;
 use crate::spec::Spec;
 use crate::state::Caller;
 
-/// The requests in flight on the client's connection.
+/// The maximum number of requests in flight on the client's connection.
 const REQUESTS_MAX: usize = 64;
-/// The calls in flight that each have a connection of their own.
+/// The maximum number of concurrent calls that each open their own connection.
 const CONNECTIONS_MAX: usize = 8;
 
-/// Whether a user's credential has this password.
+/// Checks whether a user's stored credential matches a password.
 pub type PasswordCheck<'a> =
     &'a dyn Fn(&str, ScramMechanism, &Secret) -> LocalBoxFuture<'static, bool>;
 
-/// A cluster of Chronik or Kafka, as one caller sees it.
+/// A Chronik or Kafka cluster, accessed with the rights of one caller.
 pub struct Cluster<'a> {
     pub client: Client,
     pub registry: Option<Registry>,
     pub caller: Caller,
-    /// Without it, a password is checked by a login.
+    /// If this is `None`, a password is checked by logging in with it.
     pub password_check: Option<PasswordCheck<'a>>,
 }
 
 /// What a plan is made for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// The caller needs neither passwords nor the right to change anything.
+    /// The plan is only shown, so the caller needs neither passwords nor the right to change anything.
     Diff,
-    /// With `resets_passwords`, a password that cannot be compared is set.
+    /// The plan will be applied. With `resets_passwords`, a password that cannot be compared is set anyway.
     Apply { resets_passwords: bool },
 }
 
 /// Why a run has ended early.
 #[derive(Debug)]
 pub enum Error {
-    /// The files cannot be applied as they are, for these reasons.
+    /// The files cannot be applied as they are. The strings are the reasons.
     Refused(Vec<String>),
-    /// A later run may succeed.
+    /// The run failed, but a later run may succeed.
     Failed(String),
     Client(ClientError),
     Registry(RegistryError),
@@ -71,11 +72,11 @@ impl From<RegistryError> for Error {
 type Call<'a, T> = LocalBoxFuture<'a, Result<T, Error>>;
 
 impl Cluster<'_> {
-    /// The checked plan, with its risks. Changes nothing.
+    /// Computes and validates the plan, including its risks. It does not change the cluster.
     pub fn plan<'a>(&'a self, spec: &'a Spec, purpose: Purpose) -> Call<'a, Plan> {
         Box::pin(async move {
             let state = self.read_listed(spec, &|_| true).await?;
-            // Another user may apply what a diff shows.
+            // A diff ignores the effects on the caller's own access, because another user may apply it.
             let unaffected = Caller {
                 is_super_user: true,
                 may_rely_on_open_access: self.caller.may_rely_on_open_access,
@@ -93,7 +94,7 @@ impl Cluster<'_> {
         })
     }
 
-    /// Returns once the cluster describes itself as the files do.
+    /// Applies the plan, and returns once the state that the cluster reports matches the files.
     pub fn apply<'a>(&'a self, spec: &'a Spec, plan: &'a Plan) -> Call<'a, ()> {
         assert!(
             plan.problems.is_empty(),
@@ -108,7 +109,7 @@ impl Cluster<'_> {
         })
     }
 
-    /// How the cluster differs from the files, whether or not it would accept them.
+    /// Lists how the cluster differs from the files, without checking whether it would accept the changes.
     pub fn drift<'a>(&'a self, spec: &'a Spec) -> Call<'a, Vec<String>> {
         Box::pin(async move {
             let state = self.read_listed(spec, &|_| true).await?;
@@ -116,7 +117,7 @@ impl Cluster<'_> {
         })
     }
 
-    /// Whether it has no topic of a user. False also if ACLs may hide one from the caller.
+    /// Whether the cluster has no user topics. Also returns `false` if ACLs may hide a topic from the caller.
     pub async fn is_empty(&self) -> Result<bool, Error> {
         let Ok(mut names) = self.client.stored_topics().await else {
             return Ok(false);
@@ -133,7 +134,8 @@ impl Cluster<'_> {
     }
 }
 
-/// The results in order, with `limit` calls at a time. The first error ends all of them.
+/// Runs `call` on the items, `limit` at a time, and returns the results in order. The first error cancels the other
+/// calls.
 async fn concurrently<I, T>(
     limit: usize,
     items: impl IntoIterator<Item = I>,

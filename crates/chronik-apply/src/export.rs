@@ -1,4 +1,4 @@
-//! A cluster's state in the form of the files. It has no secrets.
+//! Exports a cluster's state in the format of the files. An export contains no secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::spec::{LATEST, REGISTRY};
 use crate::state::{Overrides, State, is_operational, with_unit};
 use crate::yaml;
 
-/// What an export can be limited to.
+/// A part of the cluster's state that can be selected for an export.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     Topics,
@@ -38,7 +38,7 @@ impl Part {
 /// A file that describes a cluster.
 pub struct Export {
     pub document: Map<String, Value>,
-    /// What it leaves out.
+    /// Notes on what the export leaves out.
     pub notes: Vec<String>,
 }
 
@@ -82,7 +82,7 @@ impl Export {
         }
         export.accounts(state);
         export.schemas(state);
-        // A file without a section is refused.
+        // An empty export gets an empty section, because the reader refuses a file without sections.
         if export.document.is_empty() {
             *export.section("topics") = json!({});
         }
@@ -196,7 +196,8 @@ impl Export {
     }
 }
 
-/// The subjects that need an earlier version, directly or not. In another registry, its number would name another schema.
+/// The subjects that directly or indirectly reference a version other than the latest. In another registry, that
+/// version number would denote a different schema.
 fn unexportable(state: &State) -> BTreeSet<&String> {
     let (mut found, mut referrers) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for (name, subject) in &state.subjects {
@@ -231,7 +232,7 @@ fn push(list: &mut Value, item: Value) {
     }
 }
 
-/// A number or a boolean, if tools that use floating point would keep its text.
+/// Converts text to a JSON number or boolean, but only if tools that use floating point would print it back unchanged.
 fn typed(text: String) -> Value {
     let is_plain = |value: &Value| value.is_boolean() || (value.is_number() && text.len() < 16);
     let value = serde_json::from_str(&text).ok().filter(is_plain);
@@ -240,7 +241,7 @@ fn typed(text: String) -> Value {
         .unwrap_or(Value::String(text))
 }
 
-/// A name with a colon could be taken for a principal.
+/// A user name with a colon gets the prefix `User:`, because it could otherwise be mistaken for a principal.
 fn user_key(name: &str) -> String {
     if name.contains(':') {
         format!("User:{name}")

@@ -1,7 +1,8 @@
-//! The files as items with digests, which a cluster records so that a start applies only what has changed.
+//! Converts the files to items with digests. The cluster stores them, so that a starting node applies only the items
+//! that have changed.
 //!
-//! Keys and values are stored, so their derivation is a format. Keeps: a guess at a password costs at least as much as
-//! against its SCRAM credential.
+//! The keys and values are persisted, so the way they are derived is a stored format. Keeps: guessing a password from
+//! its digest costs at least as much as guessing it from its SCRAM credential.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -16,7 +17,7 @@ use sha2::{Digest, Sha256};
 
 use crate::spec::{GrantScope, Listed, Settings, Spec, scope_of};
 
-/// The most that a credential can have.
+/// The highest iteration count that a SCRAM credential can have.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(16_384).expect("it is not zero");
 const DIGEST_DIGITS: usize = 12;
 const PRESENT: &str = "1";
@@ -25,7 +26,7 @@ fn digest(value: &Value) -> String {
     format!("{:x}", Sha256::digest(value.to_string()))[..DIGEST_DIGITS].to_owned()
 }
 
-/// A digest for each level, so that the items of one resource share a prefix.
+/// The key of an item. It concatenates one digest per level, so that the items of one resource share a prefix.
 pub(crate) struct Key(String);
 
 impl Key {
@@ -41,7 +42,7 @@ impl Key {
         self.below(&json!(name))
     }
 
-    /// The key of a topic's existence. It stays recorded, so no start recreates a deleted topic.
+    /// The key for a topic's existence. It stays recorded, so that a node's start never recreates a deleted topic.
     pub(crate) fn topic(name: &str) -> Self {
         Self::of("exists", name)
     }
@@ -80,7 +81,8 @@ impl Spec {
             .is_none_or(|changed| changed.contains(&key.0))
     }
 
-    /// A start removes no DENY, because it cannot tell that edit from a file that is older than the DENY.
+    /// Whether this run may remove an ACL. A run at a node's start never removes a DENY, because it cannot distinguish
+    /// a deliberate removal from a file that is older than the DENY.
     pub(crate) fn may_remove(&self, acl: &Acl) -> bool {
         self.changed.is_none()
             || (acl.permission == Permission::Allow && self.may_change(&Key::acl(acl)))
@@ -176,7 +178,7 @@ impl Spec {
                     .references
                     .iter()
                     .map(|to| json!([to.name, to.subject, to.version]));
-                // Another indentation or line end is no new decision.
+                // Whitespace is ignored, so that different indentation or line endings do not count as a change.
                 let text = String::from_iter(definition.schema.split_whitespace());
                 add(
                     Key::of("schema", name),
@@ -191,7 +193,7 @@ impl Spec {
         items
     }
 
-    /// Only the items with these keys. A topic that is newly listed keeps all of its own.
+    /// Returns the spec reduced to the items with these keys. A newly listed topic keeps all of its items.
     #[must_use]
     pub fn limited_to(&self, changed: &BTreeSet<String>) -> Self {
         let has = |key: Key| changed.contains(&key.0);
@@ -230,7 +232,7 @@ impl Spec {
                 account.mechanisms.clear();
             }
         }
-        // A schema follows a changed one that it refers to.
+        // A schema also counts as changed if it references a changed schema.
         let mut renewed = BTreeSet::new();
         for name in self.subject_rounds.iter().flatten() {
             let subject = &mut spec
@@ -254,7 +256,8 @@ impl Spec {
         spec
     }
 
-    /// Whether these files could be those of the cluster that has this metadata.
+    /// Whether the files name any resource of the cluster with this metadata, which suggests that they belong to that
+    /// cluster.
     pub fn overlaps(&self, image: &MetadataImage) -> bool {
         let has_user = |user| {
             chronik_controller::ScramMechanism::ALL

@@ -1,4 +1,4 @@
-//! The JSON Schema of the files, for completion and checks in an editor.
+//! The JSON Schema of the files, for completion and validation in an editor.
 
 use chronik_controller::acl::AclOperation;
 use chronik_controller::broker_config::{BROKER_CONFIGS, UpdateMode};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::state::is_operational;
 
-/// `json_schema.json`, with the names from the tables of settings and operations.
+/// Returns `json_schema.json`, completed with the names from the tables of settings and ACL operations.
 pub fn json_schema() -> Value {
     let mut schema: Value =
         serde_json::from_str(include_str!("json_schema.json")).expect("a test reads the schema");

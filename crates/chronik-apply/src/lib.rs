@@ -1,4 +1,4 @@
-//! A cluster from YAML files: `chronik apply`, `diff` and `export`.
+//! Declarative configuration of a cluster from YAML files: `chronik apply`, `diff` and `export`.
 //!
 //! ```text
 //! files ─► Reader ─► Spec ──┐

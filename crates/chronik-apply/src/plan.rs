@@ -1,7 +1,8 @@
-//! The changes that make a cluster match the files: a pure function of both.
+//! Computes the changes that make a cluster match the files. A plan is a pure function of the files and the cluster's
+//! state.
 //!
-//! Their order is safe to interrupt. Schemas come first, because some can be checked only by registering them. ACLs
-//! come last, because the other changes were checked with the rights that the caller had before.
+//! The changes are ordered so that a run can be interrupted safely. Schemas come first, because some can be checked
+//! only by registering them. ACLs come last, because the other changes were checked with the caller's previous rights.
 
 mod access;
 mod lock_out;
@@ -27,11 +28,11 @@ pub struct Plan {
     pub(crate) problems: Vec<String>,
     /// The effects that need a confirmation.
     pub risks: Vec<String>,
-    /// Whether the preview has only warnings, as it does while a node does not respond.
+    /// Whether the risks may be transient: they are only warnings about nodes that do not respond.
     pub risks_may_pass: bool,
-    /// What is left out, left unchanged or not checked.
+    /// Notes on what is left out, left unchanged or not checked.
     pub notes: Vec<String>,
-    /// The topics that keep fewer records afterwards.
+    /// The topics that retain fewer records after the plan is applied.
     pub shrinking_topics: Vec<String>,
 }
 
@@ -56,7 +57,7 @@ impl Plan {
             .collect()
     }
 
-    /// The changes and the problems, as lines.
+    /// The changes and the problems, as lines of text.
     pub(crate) fn lines(self) -> Vec<String> {
         self.summaries()
             .iter()
@@ -127,7 +128,7 @@ impl Plan {
                 SchemaState::Invalid(cause) => self
                     .problems
                     .push(origin.message(format!("schema {name}: {cause}"))),
-                // The registry has compared it at the level that this run replaces.
+                // The registry's result does not apply, because it used the compatibility level that this run replaces.
                 _ if changes_level && latest.is_some() => unchecked.push(name.clone()),
                 SchemaState::AwaitsReference => unchecked.push(name.clone()),
                 SchemaState::Refused(cause) => self
@@ -144,7 +145,7 @@ impl Plan {
     }
 
     fn quotas(&mut self, spec: &Spec, state: &State) {
-        // An IPv6 address has several spellings.
+        // Addresses are compared in canonical form, because an IPv6 address has several spellings.
         let canonical = |entity: &QuotaEntity| {
             let mut entity = entity.clone();
             if let Some(Some(text)) = entity.get_mut("ip")

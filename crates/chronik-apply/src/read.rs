@@ -29,7 +29,8 @@ const SECTIONS: [&str; 8] = [
     "groups",
     "cluster",
 ];
-/// Kafka's entity type, its key, and the key of its default.
+/// For each quota entity type: Kafka's name, the key that names an entity in a file, and the key that selects the
+/// default entity.
 pub(crate) const ENTITIES: [[&str; 3]; 3] = [
     ["user", "user", "default_user"],
     ["client-id", "client_id", "default_client_id"],
@@ -40,7 +41,7 @@ pub(crate) const ENTITIES: [[&str; 3]; 3] = [
 pub struct Reader {
     spec: Spec,
     read_schema: fn(&Path) -> Result<String, String>,
-    /// Strimzi's users without `quotas`. They have none, unless a file lists one.
+    /// The Strimzi users that have no `quotas` field. They get no quotas, unless another entry in the files lists one.
     unlimited: Vec<Listed<QuotaEntity>>,
     has_content: bool,
     text_bytes: usize,
@@ -62,12 +63,12 @@ impl Reader {
         }
     }
 
-    /// Paths in the text are relative to the directory of `file`.
+    /// Adds one file. Paths in `text` are relative to the directory of `file`.
     pub fn add(&mut self, file: &Path, text: &str) -> Result<(), String> {
         let name = file.display().to_string();
         self.count_text(text)
             .map_err(|cause| format!("{name}: {cause}"))?;
-        // Files that were concatenated keep their byte order marks.
+        // Concatenated files can have byte order marks in the middle of the text.
         let text = text.replace("\n\u{feff}", "\n");
         for document in yaml::documents(&name, &text, &mut self.tree_bytes)? {
             if strimzi::is_kubernetes_resource(&document)? {
@@ -113,7 +114,7 @@ impl Reader {
 
     fn document(&mut self, document: &Node, directory: &Path) -> Result<(), String> {
         let sections = document.some_fields(&SECTIONS)?;
-        // As in a compose file, such keys hold anchors.
+        // Keys that begin with `x-` are allowed, because they hold YAML anchors, as in a Docker Compose file.
         if let Some(entry) = sections
             .unknown
             .iter()
@@ -235,7 +236,7 @@ impl Reader {
         self.account(principal, node, account)
     }
 
-    /// Unites it with the principal's other entries.
+    /// Adds an account, merging it with earlier entries for the same principal.
     fn account(&mut self, principal: &str, node: &Node, account: Account) -> Result<(), String> {
         let Some(Listed {
             origin,
@@ -328,7 +329,7 @@ fn insert<K: Ord, T>(
     }
 }
 
-/// Accepts a principal too, as the commands do.
+/// Accepts a plain user name or a `User:` principal, as the commands do.
 fn user_name<'a>(text: &'a str, node: &Node) -> Result<&'a str, String> {
     match text.strip_prefix("User:").unwrap_or(text) {
         "" => node.error("the user's name is empty"),
@@ -364,7 +365,7 @@ fn settings_at(fields: &Fields<'_>, key: &str) -> Result<Settings, String> {
     Ok(settings)
 }
 
-/// The error quotes nothing, because the node may hold the password itself.
+/// Parses a `password` entry. The error quotes nothing, because the YAML node may contain the password itself.
 fn password_source(node: &Node, directory: &Path) -> Result<PasswordSource, String> {
     match node.fields(&["file", "env"]).map(|fields| (fields.get("file"), fields.get("env"))) {
         Ok((Some(file), None)) => Ok(PasswordSource::File(directory.join(file.name()?))),

@@ -12,9 +12,9 @@ use chronik_registry_client::{Definition, Reference, qualify};
 use chronik_settings::broker::MIN_ISR;
 use chronik_types::words::some_of;
 
-/// In place of a subject: the whole registry.
+/// The subject name that stands for the whole registry.
 pub(crate) const REGISTRY: &str = "";
-/// The version of a reference that names none.
+/// The version of a reference that specifies no version.
 pub(crate) const LATEST: i32 = -1;
 
 /// A line of a file.
@@ -43,14 +43,14 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A value, and the line that asks for it.
+/// A value, and the line that declares it.
 #[derive(Clone, Debug)]
 pub(crate) struct Listed<T> {
     pub(crate) origin: Origin,
     pub(crate) value: T,
 }
 
-/// Values without units, by name.
+/// Setting values by name, with units already converted to plain numbers.
 pub(crate) type Settings = BTreeMap<String, Listed<String>>;
 
 /// The content of all files of one run.
@@ -59,15 +59,16 @@ pub struct Spec {
     pub(crate) cluster: Option<Listed<Settings>>,
     pub(crate) topics: BTreeMap<String, Listed<Topic>>,
     pub(crate) groups: BTreeMap<String, Listed<Settings>>,
-    /// By principal, as `TYPE:NAME`.
+    /// The accounts by principal, in the form `TYPE:NAME`.
     pub(crate) accounts: BTreeMap<String, Listed<Account>>,
     pub(crate) quotas: BTreeMap<QuotaEntity, Listed<QuotaLimits>>,
     pub(crate) subjects: BTreeMap<String, Listed<Subject>>,
-    /// The keys of `subjects`. Those of one round refer only to earlier rounds, or to subjects that are not listed.
+    /// The keys of `subjects` in dependency order. The subjects of one round reference only subjects of earlier rounds,
+    /// or subjects that are not listed.
     pub(crate) subject_rounds: Vec<Vec<String>>,
-    /// What was left out.
+    /// Notes on the parts of the files that were left out.
     pub(crate) notes: Vec<String>,
-    /// At a node's start, the keys of the only items that may change.
+    /// For a run at a node's start, the keys of the only items that may change. `None` otherwise.
     pub(crate) changed: Option<BTreeSet<String>>,
 }
 
@@ -76,7 +77,7 @@ pub(crate) struct Topic {
     pub(crate) partitions: Option<i32>,
     pub(crate) replicas: Option<i16>,
     pub(crate) settings: Settings,
-    /// Those of `settings` that need not be set where the brokers' default has their value.
+    /// The names in `settings` that need not be set on the topic if the brokers' default already has the same value.
     pub(crate) inherited: BTreeSet<String>,
 }
 
@@ -84,10 +85,10 @@ pub(crate) struct Topic {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Account {
     pub(crate) acls: BTreeMap<Acl, Origin>,
-    /// Whether it has only `grants`, so that it keeps the ACLs outside `granted`.
+    /// Whether the principal is listed only with `grants`. It then keeps its ACLs outside the scopes in `granted`.
     pub(crate) is_shared: bool,
     pub(crate) granted: BTreeSet<GrantScope>,
-    /// The credentials that must exist.
+    /// The mechanisms for which a credential must exist.
     pub(crate) mechanisms: BTreeSet<ScramMechanism>,
     pub(crate) source: Option<PasswordSource>,
     pub(crate) password: Option<Secret>,
@@ -106,7 +107,7 @@ pub(crate) fn scope_of(acl: &Acl) -> GrantScope {
 }
 
 impl Account {
-    /// Whether the files take this ACL from the principal.
+    /// Whether the files revoke this ACL from the principal.
     pub(crate) fn revokes(&self, acl: &Acl) -> bool {
         !self.acls.contains_key(acl) && (!self.is_shared || self.granted.contains(&scope_of(acl)))
     }
@@ -116,7 +117,7 @@ impl Account {
     }
 }
 
-/// Where a user's password is.
+/// Where a user's password is read from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PasswordSource {
     File(PathBuf),
@@ -130,7 +131,7 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    /// Each reference, with the full name of its subject. `name` is this subject's.
+    /// Each reference, with the full name of the subject that it refers to. `name` is the name of this subject.
     pub(crate) fn references(&self, name: &str) -> impl Iterator<Item = (String, &Reference)> {
         let references = self
             .definition
@@ -140,7 +141,7 @@ impl Subject {
     }
 }
 
-/// The features of a single node for development.
+/// The features that a single development node has enabled.
 #[derive(Clone, Copy, Default)]
 pub struct DevelopmentNode {
     pub has_logins: bool,
@@ -175,7 +176,8 @@ impl Spec {
             .filter_map(|(principal, account)| Some((principal.strip_prefix("User:")?, account)))
     }
 
-    /// Gives each user with credentials the password that `load` finds for its name and source. Returns the failures.
+    /// Loads the password of each user that needs credentials, by calling `load` with the user's name and password
+    /// source. Returns the failures.
     pub fn load_passwords(
         &mut self,
         load: impl Fn(&str, Option<&PasswordSource>) -> Result<Option<Secret>, String>,
@@ -205,7 +207,7 @@ impl Spec {
         failures
     }
 
-    /// Leaves out what the node cannot have, so that tests can use the files of production.
+    /// Removes the parts that the development node does not support, so that tests can use the production files.
     pub fn fit_to(&mut self, node: DevelopmentNode) {
         let mut left_out = BTreeSet::new();
         let topics = self

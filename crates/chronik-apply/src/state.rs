@@ -1,4 +1,4 @@
-//! What was read from a cluster.
+//! The state that was read from a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::spec::LATEST;
 /// The dynamic settings of one resource. A value that the cluster hides is `None`.
 pub(crate) type Overrides = BTreeMap<String, Option<String>>;
 
-/// A part that the files or the export do not need is empty.
+/// The state of a cluster. Parts that neither the files nor the export need stay empty.
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) is_chronik: bool,
@@ -23,16 +23,17 @@ pub(crate) struct State {
     pub(crate) lacks_authorizer: bool,
     pub(crate) acls: BTreeSet<Acl>,
     pub(crate) users: BTreeMap<String, ScramCredentials>,
-    /// Whether the files' password fits, for each user and each credential that could be tried.
+    /// Whether the password in the files is correct, for each user and each credential that could be tested.
     pub(crate) logins: BTreeMap<String, BTreeMap<ScramMechanism, bool>>,
     pub(crate) quotas: BTreeMap<QuotaEntity, QuotaLimits>,
     pub(crate) subjects: BTreeMap<String, SubjectState>,
-    /// What could not be read.
+    /// Notes on the parts that could not be read.
     pub(crate) notes: Vec<String>,
 }
 
 impl State {
-    /// A reference without a version means the schema of the files, even if its subject has a later one.
+    /// Gives references without a version the version under which the files' schema is registered, even if its subject
+    /// has a later version.
     pub(crate) fn pin_references(&self, name: &str, definition: &Definition) -> Definition {
         let mut definition = definition.clone();
         for reference in definition
@@ -55,46 +56,47 @@ pub(crate) struct TopicState {
     /// The number of replicas of each partition, once the moves in progress have ended.
     pub(crate) replicas: Vec<usize>,
     pub(crate) settings: Overrides,
-    /// The values from the brokers that the files or an export need.
+    /// The values inherited from the brokers, as far as the files or an export need them.
     pub(crate) inherited: Overrides,
 }
 
 #[derive(Default)]
 pub(crate) struct SubjectState {
-    /// The subject's own level.
+    /// The compatibility level that is set on the subject itself.
     pub(crate) compatibility: Option<String>,
     pub(crate) latest: Option<Version>,
-    /// `None` if the files have no schema for it.
+    /// `None` if the files have no schema for this subject.
     pub(crate) schema: Option<SchemaState>,
 }
 
-/// The registry's verdict on a schema of the files.
+/// The result of checking a schema from the files against the registry.
 #[derive(PartialEq, Eq)]
 pub(crate) enum SchemaState {
-    /// As this version.
+    /// The schema is already registered as this version.
     Registered(i32),
     Compatible,
     Refused(String),
-    /// At any level of compatibility.
+    /// The schema is invalid, whatever the compatibility level.
     Invalid(String),
-    /// It refers to a version that this run has yet to register.
+    /// The schema references a version that this run has yet to register.
     AwaitsReference,
 }
 
 /// The client that applies the files.
 #[derive(Default)]
 pub struct Caller {
-    /// `None` where only the broker knows it, as with a certificate or a token.
+    /// The caller's principal. `None` if only the broker knows it, as with a certificate or a token.
     pub principal: Option<Principal>,
     pub logs_in_with_password: bool,
     pub may_have_groups: bool,
-    /// False also if the cluster does not reveal it.
+    /// This is also `false` if the cluster does not reveal whether the caller is a super user.
     pub is_super_user: bool,
     /// Whether `allow.everyone.if.no.acl.found` is true or hidden.
     pub may_rely_on_open_access: bool,
 }
 
-/// Whether the cluster or a command keeps its own state in a setting. It is neither exported nor removed.
+/// Whether the cluster or a command keeps its own state in this setting. Such a setting is neither exported nor
+/// removed.
 pub(crate) fn is_operational(name: &str) -> bool {
     name.contains(".replication.throttled.")
         || topic_import::NAMES.contains(&name)
@@ -107,7 +109,7 @@ pub(crate) fn is_operational(name: &str) -> bool {
         .contains(&name)
 }
 
-/// Whole days and hours with their unit.
+/// Formats a millisecond value that is a whole number of days or hours with that unit, such as `7d`.
 pub(crate) fn with_unit(name: &str, value: &str) -> String {
     let millis = value
         .parse::<u64>()

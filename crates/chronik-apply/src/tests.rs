@@ -1,4 +1,4 @@
-//! Files, plans and exports, without a cluster.
+//! Tests reading, planning and exporting without a cluster.
 
 mod plans;
 mod reading;
@@ -17,7 +17,7 @@ fn read(text: &str) -> Result<Spec, String> {
     reader.finish()
 }
 
-/// A cluster that has what the text declares.
+/// The state of a cluster that has exactly what `text` declares.
 fn state(text: &str) -> State {
     let spec = read(text).unwrap();
     let overrides = |settings: &Settings| -> Overrides {
@@ -207,7 +207,7 @@ fn the_json_schema_takes_an_export_and_refuses_misspelt_keys() {
     }
 }
 
-/// With other digests, a start would take every item for a change.
+/// If the digests changed, a starting node would treat every item as changed.
 #[tokio::test]
 async fn the_digests_of_level_22_stay() {
     let mut spec = read(

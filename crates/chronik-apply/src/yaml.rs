@@ -1,6 +1,6 @@
-//! YAML as a tree whose nodes know their lines.
+//! YAML as a tree whose nodes record their line numbers.
 //!
-//! Every scalar is text until its key gives it a type, so a topic named `no`, `007` or `1e3` keeps its name.
+//! Every scalar stays text until its key determines its type, so a topic named `no`, `007` or `1e3` keeps its name.
 
 mod parse;
 mod write;
@@ -17,12 +17,12 @@ use crate::spec::Origin;
 
 pub(crate) type Entry = (Rc<str>, Node);
 
-/// The value of a key has the line of that key. Cheap to clone.
+/// A YAML node, which is cheap to clone. A value in a mapping has the line number of its key.
 #[derive(Clone)]
 pub(crate) struct Node {
     pub(crate) origin: Origin,
     value: Value,
-    /// The levels of lists and mappings in it.
+    /// How many levels of lists and mappings the node contains.
     height: usize,
 }
 
@@ -56,7 +56,7 @@ impl Node {
         }
     }
 
-    /// A text that is not empty.
+    /// The node's text, which must not be empty.
     pub(crate) fn name(&self) -> Result<&str, String> {
         match self.text()? {
             "" => self.error("the value is missing"),
@@ -94,7 +94,7 @@ impl Node {
         }
     }
 
-    /// A list, or a single item without brackets.
+    /// The items of a list. A single value without brackets counts as a list of one.
     pub(crate) fn one_or_more(&self) -> &[Self] {
         match &self.value {
             Value::List(items) => items,
@@ -102,7 +102,7 @@ impl Node {
         }
     }
 
-    /// As [`Self::one_or_more`], where null is the empty list.
+    /// Like [`Self::one_or_more`], but null counts as the empty list.
     pub(crate) fn items(&self) -> &[Self] {
         if self.is_null() {
             &[]
@@ -122,7 +122,7 @@ impl Node {
         }
     }
 
-    /// Refuses other keys than these.
+    /// The entries of a mapping. A key that is not in `keys` is an error.
     pub(crate) fn fields(&self, keys: &[&'static str]) -> Result<Fields<'_>, String> {
         let fields = self.some_fields(keys)?;
         match fields.unknown.first() {
@@ -181,7 +181,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// `client_id`, `client-id` and `clientId` are one word.
+/// Treats `client_id`, `client-id` and `clientId` as the same word.
 fn is_same_word(left: &str, right: &str) -> bool {
     fn letters(word: &str) -> impl Iterator<Item = u8> {
         word.trim_ascii()

@@ -1,7 +1,7 @@
-//! The JSON API. [`ROUTES`] is its only list, and [`Api::serve`] the only way to a handler.
+//! The JSON API. [`ROUTES`] is the only list of routes, and every handler is called through [`Api::serve`].
 //!
-//! `web/src/openapi.ts` describes each route, and a test compares the two.
-//! Keeps I14: request bodies, concurrent requests and their time are limited.
+//! `web/src/openapi.ts` describes each route, and a test compares it with [`ROUTES`]. Keeps I14: the size of request
+//! bodies, the number of concurrent requests and their duration are limited.
 
 mod backup;
 mod bodies;
@@ -64,7 +64,7 @@ const LARGE_BODY_ROUTES: [&str; 9] = [
     "/group/reset-preview",
     "/group/offsets",
 ];
-/// The time for sending the body, and for the handler.
+/// The time limit for receiving the request body, and separately for running the handler.
 const STEP_TIMEOUT: Duration = Duration::from_secs(18);
 
 type Outcome = Result<Value, ApiError>;
@@ -72,12 +72,12 @@ type Outcome = Result<Value, ApiError>;
 /// What a route does.
 #[derive(Clone, Copy)]
 enum Action {
-    /// Needs no user.
+    /// A step of single sign-on, which needs no logged-in user.
     SignOn(single_sign_on::Step),
     LogIn,
     LogOut,
     Read(Handler),
-    /// Refused while the console is read-only for the client.
+    /// A handler that changes the cluster. It is refused while the console is read-only for the client.
     Change(Handler),
 }
 
@@ -183,11 +183,11 @@ pub(crate) struct Api {
     clock: Clock,
 }
 
-/// What a handler is given.
+/// The input of a handler.
 struct Call {
     user: Arc<dyn User>,
     cluster: Cluster,
-    /// `None` without a schema registry.
+    /// `None` if no schema registry is configured.
     registry_access: Option<RegistryAccess>,
     clock: Clock,
     read_only_reason: Option<&'static str>,
@@ -242,7 +242,7 @@ impl Api {
             }
             (Action::Read(handler) | Action::Change(handler), _) => handler,
         };
-        // A slow body holds up only its own user.
+        // The body is read under the per-user permit only, so that a slow upload delays only its own user.
         let _user_turn = self.limits.user_turn(user.principal(), client.ip()).await?;
         let body = read_body(body, body_bytes_max).await?;
         let _turn = self.limits.turn().await?;
@@ -328,7 +328,7 @@ async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     }
 }
 
-/// The action of a request, the topic in its path, and the limit of its body.
+/// Returns the action of a request, the topic in its path, and the size limit of its body.
 fn find_route(method: &str, path: &str) -> Result<(Action, String, usize), ApiError> {
     let path = path.strip_prefix(PREFIX).unwrap_or_default();
     let (pattern, topic) = match path.strip_prefix("/topics/") {

@@ -1,7 +1,7 @@
-//! The cluster as one user sees it, for the length of one API request.
+//! Access to the cluster as one user, for the duration of one API request.
 //!
-//! Lists go to all nodes at once, with one request each. A node that does not respond in time is named
-//! in the result, and hides nothing that the others know.
+//! List requests go to all nodes concurrently, one request per node. A node that does not respond in time is named in
+//! the result, and the other nodes' data is still returned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,11 +24,12 @@ use tokio::task::JoinSet;
 use crate::error::ApiError;
 use crate::node::{NodeRequest, Report, User};
 
-/// With more topics than this, one request for all is cheaper than one for each.
+/// For more topics than this, one request for all topics is cheaper than one request per topic.
 const SINGLE_LOOKUPS_MAX: usize = 8;
-/// The console reads no batch that is larger after decompression.
+/// The console does not read a batch that is larger than this after decompression.
 pub(crate) const BATCH_MEMORY_MAX: usize = 32 << 20;
-/// Nor one with a record that has more headers: a header of two bytes takes 2 KB as JSON.
+/// The console does not read a batch that has a record with more headers than this, because a two-byte header takes 2
+/// KB as JSON.
 pub(crate) const HEADERS_MAX: u32 = 10_000;
 
 /// A Kafka client that acts as one user.
@@ -71,7 +72,7 @@ impl Cluster {
         response.await
     }
 
-    /// The user's operations on the cluster; none without Describe. Checking them first keeps
+    /// The operations that the user may perform on the cluster; empty without Describe. Checking them first keeps
     /// requests that would be denied out of the audit log.
     pub(crate) async fn operations(&self) -> Result<Vec<&'static str>, ClientError> {
         let request = m::DescribeClusterRequest {
@@ -82,7 +83,7 @@ impl Cluster {
         Ok(operation_names(response.cluster_authorized_operations))
     }
 
-    /// The user's operations on each of some topics.
+    /// The operations that the user may perform on each of the named topics.
     pub(crate) async fn topic_operations(
         &self,
         names: &BTreeSet<String>,
@@ -108,7 +109,7 @@ impl Cluster {
         Ok(operations.collect_btree())
     }
 
-    /// Those of some topics that exist and that the user may describe.
+    /// The metadata of the named topics. Topics that do not exist, or that the user may not describe, are left out.
     pub(crate) async fn topics(&self, names: &BTreeSet<String>) -> Result<Topics, ClientError> {
         if names.len() > SINGLE_LOOKUPS_MAX {
             let mut topics = self.client.all_topics().await?;
@@ -126,7 +127,7 @@ impl Cluster {
         Ok(topics)
     }
 
-    /// A report of each node that responds.
+    /// Requests the report from every node, and returns the reports of the nodes that respond.
     pub(crate) async fn reports(
         &self,
         report: Report,

@@ -1,4 +1,5 @@
-//! The checks that keep other web sites out, and the rules for who may read and make changes.
+//! The checks that block requests from other web sites, and the rules that decide which clients may read and make
+//! changes.
 
 use std::net::SocketAddr;
 
@@ -20,42 +21,42 @@ const POLICY: &str = "default-src 'none'; script-src 'self' 'sha256-WbQE3Eel2DRO
 pub struct Options {
     /// The value of `chronik.console.mode`.
     pub mode: Mode,
-    /// Has the host names that it is served under.
+    /// The Host and Origin check, with the host names under which the console is served.
     pub guard: Guard,
     /// Whether other machines can reach a Kafka listener of the node without authentication.
     pub has_open_listener: bool,
     /// The schema registry to use instead of the built-in one.
     pub registry: Option<ExternalRegistry>,
-    /// `None` without single sign-on.
+    /// `None` if single sign-on is not configured.
     pub provider: Option<IdentityProvider>,
 }
 
 /// What the login page needs for single sign-on.
 #[derive(Clone, Serialize)]
 pub struct IdentityProvider {
-    /// For the button.
+    /// The provider's name, shown on the login button.
     pub name: String,
-    /// The only address to which the provider sends users back, with a final slash.
+    /// The only URL to which the provider redirects users after a login. It has a trailing slash.
     pub console_url: String,
 }
 
 /// Which clients may read and make changes, if the ACLs allow it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Mode {
-    /// Authenticated users, and anonymous ones on loopback. Other anonymous users may read only if
-    /// [`Options::has_open_listener`].
+    /// Authenticated users, and anonymous users on loopback, may read and make changes. Other anonymous users may only
+    /// read, and only if [`Options::has_open_listener`] is set.
     #[default]
     Auto,
-    /// No user.
+    /// No user may make changes.
     ReadOnly,
-    /// Every user.
+    /// Every user may read and make changes.
     ReadWrite,
 }
 
 impl Options {
     /// Refuses a request for an unknown host, or from another origin.
     pub(crate) fn check(&self, request: &Parts) -> Result<(), ApiError> {
-        // A browser sends no Origin with an image or a link, but it names the site.
+        // A browser sends no Origin header for an image or a link, but it does send `Sec-Fetch-Site`.
         let site = request.headers.get("sec-fetch-site");
         let is_foreign = site.is_some_and(|site| site != "same-origin" && site != "none");
         let refusal = match self.guard.check(&request.headers, Hosts::Known) {
@@ -71,7 +72,8 @@ impl Options {
         Err(ApiError::new(refusal.status(), code, refusal.to_string()))
     }
 
-    /// Refuses an anonymous remote client, unless the mode or a Kafka listener admits it.
+    /// Refuses an anonymous remote client, unless the mode allows it or a Kafka listener is open to such clients
+    /// anyway.
     pub(crate) fn check_access(
         &self,
         is_authenticated: bool,

@@ -28,14 +28,14 @@ use self::api::Api;
 pub use self::guard::{IdentityProvider, Mode, Options};
 pub use self::node::{LoginError, Node, NodeRequest, Report, User};
 pub use self::registry::external_registry;
-/// The line and the headers of an HTTP request.
+/// The request line and the headers of an HTTP request.
 pub use axum::http::request::Parts;
 pub use chronik_controller::acl::{AclOperation, Resource};
 pub use chronik_http::guard::Guard;
 pub use chronik_registry_client::{Request as RegistryRequest, Response as RegistryResponse};
 pub use chronik_remote::CatalogTopic;
 
-/// The console, which serves every path that it is given.
+/// Creates the console's router, which handles every path that is routed to it.
 pub fn router(node: Arc<dyn Node>, options: Options) -> Router {
     let api = Arc::new(Api::new(node, options));
     Router::new().fallback(serve).with_state(api)
@@ -46,7 +46,8 @@ async fn serve(State(api): State<Arc<Api>>, request: Request) -> Response {
     let is_api = head.uri.path().starts_with("/api/");
     let mut response = match (api.options.check(&head), response::asset(&head)) {
         (Err(error), _) if is_api => response::error(&head, &error),
-        // Behind a proxy that replaces the Host header, the page can then show that refusal.
+        // Assets are served despite the refusal, so that behind a proxy that replaces the Host header the page can load
+        // and show the error.
         (Err(error), Some(asset)) if error.code == guard::ORIGIN_NOT_ALLOWED => asset,
         (Err(error), _) => response::text(error.status, &error.message),
         (Ok(()), Some(asset)) => asset,

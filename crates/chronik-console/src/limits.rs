@@ -1,6 +1,6 @@
-//! What API requests share: turns to run, and memory for responses that are still being sent.
+//! The limits that all API requests share: permits to run, and memory for responses that are still being sent.
 //!
-//! Keeps I14: both are bounded, and one user has at most half of the turns.
+//! Keeps I14: both are bounded, and one user holds at most half of the permits.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,10 +19,10 @@ const TURNS_MAX: usize = 8;
 const TURNS_PER_USER_MAX: usize = 4;
 const TURN_TIMEOUT: Duration = Duration::from_secs(9);
 const RESPONSES_BYTES_MAX: u32 = 128 << 20;
-/// A smaller response is not counted, because the listener limits its connections.
+/// Smaller responses are not counted, because the listener's connection limit already bounds their total size.
 const COUNTED_BYTES_MIN: usize = 256 << 10;
 
-/// A principal, with the address if it is anonymous.
+/// Identifies a user: the principal, plus the IP address if the principal is anonymous.
 type UserKey = (String, Option<IpAddr>);
 
 /// The permits and the response memory of the API.
@@ -32,7 +32,7 @@ pub(crate) struct Limits {
     response_bytes: Arc<Semaphore>,
 }
 
-/// A response body with its share of the memory.
+/// A response body together with its reservation of response memory.
 struct Counted {
     body: Vec<u8>,
     _permit: OwnedSemaphorePermit,
@@ -53,12 +53,12 @@ impl Limits {
         }
     }
 
-    /// Waits for one of all turns. The caller has a turn of its user.
+    /// Waits for one of the global permits. The caller must already hold a permit of its user.
     pub(crate) async fn turn(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         acquire(Arc::clone(&self.turns), "the console has too many requests").await
     }
 
-    /// Waits for one of a user's turns.
+    /// Waits for one of a user's permits.
     pub(crate) async fn user_turn(
         &self,
         principal: &Principal,
@@ -81,7 +81,7 @@ impl Limits {
         turns
     }
 
-    /// Counts a response body until it is dropped.
+    /// Charges a response body to the response memory until the returned bytes are dropped.
     pub(crate) fn count(&self, mut body: Vec<u8>) -> Result<Bytes, ApiError> {
         if body.len() < COUNTED_BYTES_MIN {
             return Ok(body.into());

@@ -1,4 +1,4 @@
-//! What the console needs from the node that it runs in. The binary connects the two.
+//! The interface that the console needs from the node that it runs in. The binary implements it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,8 +28,8 @@ pub trait Node: Send + Sync {
         token: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn User>, LoginError>>;
 
-    /// The URL of the provider's login page, and the secret that the browser must keep. With `prompts`, the provider
-    /// asks for credentials even if it knows the browser.
+    /// Returns the URL of the provider's login page, and the secret that the browser must keep. With `prompts`, the
+    /// provider asks for credentials even if the browser is already logged in there.
     fn begin_sign_on<'a>(
         &'a self,
         request: &'a Parts,
@@ -37,7 +37,8 @@ pub trait Node: Send + Sync {
         prompts: bool,
     ) -> BoxFuture<'a, Result<(String, String), LoginError>>;
 
-    /// Begins a session and returns its token. `query` is that with which the provider has sent the browser back.
+    /// Begins a session and returns its token. `query` is the query string of the provider's redirect back to the
+    /// console.
     fn finish_sign_on<'a>(
         &'a self,
         request: &'a Parts,
@@ -53,18 +54,18 @@ pub trait Node: Send + Sync {
     ) -> BoxFuture<'a, Result<(), LoginError>>;
 }
 
-/// Why a request has no user.
+/// Why a request could not be authenticated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoginError {
     /// The request has no credentials, or its session has ended.
     Required,
     /// The credentials are wrong.
     Rejected,
-    /// The node cannot check them now, for this reason.
+    /// The node cannot check the credentials now. The string is the reason.
     Unavailable(String),
-    /// A single sign-on is refused, for this reason.
+    /// A single sign-on was refused. The string is the reason.
     SignOnRefused(String),
-    /// A single sign-on cannot be checked now, for this reason.
+    /// A single sign-on cannot be checked now. The string is the reason.
     SignOnUnavailable(String),
 }
 
@@ -76,19 +77,20 @@ pub trait User: Send + Sync {
     /// Whether the user has proved its identity.
     fn is_authenticated(&self) -> bool;
 
-    /// After a single sign-on: the person's name, and whether the session can be refreshed.
+    /// For a user of single sign-on: the person's name, and whether the session can be refreshed.
     fn account(&self) -> Option<(&str, bool)>;
 
-    /// Begins a session and returns its token. `None` for the user of a session, which cannot prolong itself.
+    /// Begins a session and returns its token. Returns `None` if the user was authenticated by a session, because a
+    /// session must not extend itself.
     fn begin_session(&self) -> BoxFuture<'_, Option<String>>;
 
     /// Whether the ACLs of the console's node allow an operation. A denial is not logged.
     fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool;
 
-    /// Whether they allow creating a topic of at least one name.
+    /// Whether the ACLs allow creating a topic under at least one name.
     fn may_create_some_topic(&self) -> bool;
 
-    /// Whether they allow an operation on every existing topic.
+    /// Whether the ACLs allow an operation on every existing topic.
     fn may_on_all_topics(&self, operation: AclOperation) -> bool;
 
     /// The node that serves the console.
@@ -103,17 +105,18 @@ pub trait User: Send + Sync {
     /// Whether a topic has `remote.storage.enable=true`.
     fn is_tiered(&self, topic: &str) -> bool;
 
-    /// The topics in the backup that the user may describe, also deleted ones; or the reason why there is no list.
+    /// The topics in the backup that the user may describe, including deleted ones. An error says why they cannot be
+    /// listed.
     fn restorable_topics(&self) -> BoxFuture<'_, Result<Vec<CatalogTopic>, String>>;
 
     /// Whether the built-in schema registry is in use.
     fn has_registry(&self) -> bool;
 
-    /// Has the built-in schema registry serve a request of this user. A read never creates `_schemas`.
+    /// Sends a request to the built-in schema registry as this user. A read never creates `_schemas`.
     fn call_registry(&self, request: Request) -> BoxFuture<'static, Response>;
 
-    /// Has a node serve a request of this user. The error is the reason why there is no response.
-    /// Kafka responses give each broker the address `node-ID:0`.
+    /// Sends a request to a node as this user. An error says why there is no response. In Kafka responses, each broker
+    /// has the address `node-ID:0`.
     fn send(&self, to: NodeId, request: NodeRequest) -> BoxFuture<'static, Result<Bytes, String>>;
 }
 
@@ -122,11 +125,11 @@ pub trait User: Send + Sync {
 pub enum NodeRequest {
     /// A Kafka request without its size prefix; the response has none either.
     Kafka(Bytes),
-    /// The response is JSON: `null` if the user may not have the report.
+    /// A request for a report. The response is JSON, and is `null` if the user may not read the report.
     Report(Report),
 }
 
-/// What a node knows beyond the Kafka protocol.
+/// The reports of a node: data that the Kafka protocol does not expose.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Report {
     /// Counters of bytes, records and produce latency.
@@ -135,7 +138,7 @@ pub enum Report {
     Clients,
     /// The latest denials.
     Denials,
-    /// The followers that are out of sync, of the partitions that the node leads.
+    /// The out-of-sync followers of the partitions that the node leads.
     Followers,
     /// The traffic in each interval of the last hour.
     TrafficHistory,
@@ -145,6 +148,6 @@ pub enum Report {
     ClientInstances,
     /// The latest metrics of one client instance.
     ClientMetrics(Uuid),
-    /// The counters of one topic, or of each.
+    /// The traffic counters of one topic, or of every topic for `None`.
     TopicTraffic(Option<String>),
 }

@@ -1,7 +1,7 @@
-//! The schema registry as one user sees it, for the length of one API request.
+//! Access to the schema registry as one user, for the duration of one API request.
 //!
-//! Keeps: no schema outlives the request, so a change of the ACLs applies to the next one. The built-in
-//! registry checks the user's ACLs itself, and [`guarded`] does that for an external one.
+//! Keeps: no schema is cached beyond the request, so a change of the ACLs applies to the next request. The built-in
+//! registry checks the user's ACLs itself, and [`guarded`] checks them for an external registry.
 
 mod external;
 mod guarded;
@@ -20,7 +20,7 @@ use self::guarded::Guarded;
 use crate::error::ApiError;
 use crate::node::User;
 
-/// A user's way to the registry.
+/// The transport through which one user reaches the registry.
 pub(crate) struct RegistryAccess {
     /// `built-in` or `external`.
     pub(crate) kind: &'static str,
@@ -28,7 +28,7 @@ pub(crate) struct RegistryAccess {
 }
 
 impl RegistryAccess {
-    /// `None` if there is no registry. Sends nothing yet.
+    /// Returns `None` if there is no registry. No request is sent yet.
     pub(crate) fn new(user: &Arc<dyn User>, external: Option<&ExternalRegistry>) -> Option<Self> {
         let user = Arc::clone(user);
         match external {
@@ -48,13 +48,14 @@ impl RegistryAccess {
     }
 }
 
-/// The transport to an external registry, which checks no ACL. It reads its password and trust store once.
+/// Creates a transport to an external registry that does not check ACLs. It reads its password and trust store only
+/// once.
 #[must_use]
 pub fn external_registry(settings: ExternalRegistry) -> Arc<dyn Transport> {
     Arc::new(External::new(settings))
 }
 
-/// A version that has a schema id, as the registry lists it.
+/// A subject and version that use a given schema id, as the registry lists them.
 #[derive(Deserialize, Clone)]
 pub(crate) struct Holder {
     pub(crate) subject: String,
@@ -93,7 +94,7 @@ impl Right {
         }
     }
 
-    /// The ACL that grants it, for a message.
+    /// Describes the ACL that grants this right, for use in a message.
     pub(crate) fn permission(self, subject: &str) -> String {
         let operation = match self {
             Self::Read => "Read or Write",
@@ -106,8 +107,8 @@ impl Right {
     }
 }
 
-/// The topic whose ACLs apply to a subject. `None` for a context, a wildcard, a step in a path, and a name
-/// with two contexts, which registries may read differently: no right is granted on these.
+/// The topic whose ACLs apply to a subject. Returns `None`, which grants no right, for names that registries may
+/// interpret differently: a bare context, a wildcard, `.` or `..`, and a name with two contexts.
 pub(crate) fn topic_of(subject: &str) -> Option<&str> {
     let name = match subject.strip_prefix(":.") {
         Some(qualified) => qualified.split_once(':')?.1,
@@ -123,7 +124,7 @@ pub(crate) fn topic_of(subject: &str) -> Option<&str> {
 impl From<RegistryError> for ApiError {
     fn from(error: RegistryError) -> Self {
         let (status, code) = match (error.status(), error.code()) {
-            // A 401 of the console would end the user's session.
+            // The 401 is not passed on, because a 401 from the console would end the user's session.
             (Some(401), _) => {
                 let text = format!("the schema registry rejects the console's login: {error}");
                 return Self::new(StatusCode::BAD_GATEWAY, "REGISTRY_LOGIN_REJECTED", text);

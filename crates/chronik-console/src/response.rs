@@ -19,7 +19,7 @@ use crate::error::ApiError;
 use crate::limits::Limits;
 
 const JSON: &str = "application/json";
-/// A smaller body is sent as it is.
+/// Smaller bodies are sent uncompressed.
 const COMPRESSED_BYTES_MIN: usize = 16 << 10;
 
 pub(crate) const OPENAPI: &[u8] = include_bytes!("../web/dist/openapi.json");
@@ -52,7 +52,7 @@ const ASSETS: [(&str, &str, &[u8]); 5] = [
 /// The asset at a request's path. Assets hold no data, so they need no login.
 pub(crate) fn asset(request: &Parts) -> Option<Response> {
     let is_read = matches!(request.method, Method::GET | Method::HEAD);
-    // The page itself finishes a single sign-on.
+    // The single sign-on callback is served the main page, whose script finishes the login.
     let path = match request.uri.path() {
         "/oidc-callback" => "/",
         path => path,
@@ -75,7 +75,7 @@ pub(crate) fn json(request: &Parts, value: &Value) -> Response {
     ([(CACHE_CONTROL, "no-store")], body).into_response()
 }
 
-/// Like [`json()`], for a value of any size: it is encoded off the node's workers, and counted.
+/// Like [`json()`], for a value of any size. It is encoded on a blocking thread, and charged to the response memory.
 pub(crate) async fn large_json(
     request: &Parts,
     value: Value,

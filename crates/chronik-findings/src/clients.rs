@@ -8,13 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::plain;
 
-/// More departed clients with one [`pattern`] have generated ids, and count as one.
+/// If more disconnected clients than this share one [`pattern`], their ids are assumed to be generated and they count
+/// as one client.
 pub const SIMILAR_MAX: usize = 8;
 
-/// Connections that agree in all of this count as one client.
+/// Connections that agree in all of these fields count as one client.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct Identity {
-    /// Before a login, the name that the client claims, or nothing.
+    /// The client's principal. Before a login, it is the name that the client claims, or empty.
     pub principal: String,
     pub address: String,
     pub client_id: String,
@@ -42,7 +43,8 @@ impl fmt::Display for Identity {
     }
 }
 
-/// Replaces what a generator varies in a client id by `*`: each word with a digit, or of four hex digits.
+/// Replaces the generated parts of a client id with `*`: each word that contains a digit or consists of four hex
+/// digits.
 pub fn pattern(client_id: &str) -> String {
     let is_separator = |character: char| !character.is_alphanumeric();
     let mut pattern = String::new();
@@ -70,7 +72,7 @@ impl std::ops::AddAssign for Amount {
     }
 }
 
-/// The requests of one API that got one error.
+/// The number of requests of one API that failed with one error.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Refusal {
     pub api: String,
@@ -78,17 +80,17 @@ pub struct Refusal {
     pub count: u64,
 }
 
-/// What one client has done.
+/// The activity of one client.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ClientUse {
     #[serde(flatten)]
     pub identity: Identity,
-    /// The open ones; 0 if it has left.
+    /// The number of open connections; 0 if the client has disconnected.
     pub connections: u64,
     pub closed_connections: u64,
     pub last_request_ms_ago: u64,
     pub requests: Amount,
-    /// Bytes by topic.
+    /// The bytes written, by topic. `reads` has the bytes read.
     pub writes: BTreeMap<String, Amount>,
     pub reads: BTreeMap<String, Amount>,
     pub refused: Vec<Refusal>,
@@ -125,7 +127,8 @@ impl ClientUse {
     }
 }
 
-/// Adds up the reports of all nodes. Connected clients come first, then those that left last.
+/// Adds up the reports of all nodes. Connected clients come first, then disconnected ones, the most recently active
+/// first.
 pub fn combine(all: impl IntoIterator<Item = ClientUse>) -> Vec<ClientUse> {
     let all = Vec::from_iter(all);
     let generic = |identity: &Identity| Identity {

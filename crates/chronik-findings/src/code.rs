@@ -1,4 +1,4 @@
-//! The codes of findings. A released name never changes its meaning, and `docs/findings.md` is generated from here.
+//! The codes of findings. A released code never changes its meaning. `docs/findings.md` is generated from this file.
 
 use crate::Severity;
 
@@ -6,14 +6,14 @@ use crate::Severity;
 #[derive(Debug)]
 pub struct Code {
     pub name: &'static str,
-    /// The usual one.
+    /// The default severity. An individual finding may have another.
     pub severity: Severity,
-    /// For how many further rounds it must last before it is an alert; `None` if it never is.
+    /// For how many further rounds a finding must last before it becomes an alert. `None` if it never becomes one.
     pub delay: Option<u32>,
-    /// For the reference, in Markdown.
+    /// The section of the reference page. Like `meaning` and `remedy`, it is Markdown.
     pub section: &'static str,
     pub meaning: &'static str,
-    /// A finding may have a more exact one.
+    /// The default remedy. An individual finding may have a more specific one.
     pub remedy: &'static str,
 }
 
@@ -31,7 +31,7 @@ macro_rules! codes {
             meaning: $meaning,
             remedy: $remedy,
         };)*)*
-        /// In the order in which findings of one severity are listed.
+        /// All codes, in the order in which findings of the same severity are listed.
         pub const ALL: &[&Code] = &[$($($id,)*)*];
     };
 }

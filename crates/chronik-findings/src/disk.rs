@@ -9,11 +9,12 @@ use crate::{Finding, Now, Subject, code};
 
 /// How far the forecast looks ahead.
 pub const HORIZON_MS: i64 = 36 * 3_600_000;
-/// A growth is trusted to last this many times as long as it has, so that a backfill is no alarm.
+/// Growth is assumed to continue for at most this multiple of the time that it has already lasted, so that a backfill
+/// raises no alarm.
 const TRUST: i64 = 12;
-/// A topic's rate is the lower median of this many rounds.
+/// A topic's growth rate is the lower median of the rates in this many rounds.
 const SAMPLES: usize = 6;
-/// In rounds.
+/// The length of a period, in rounds.
 const PERIOD: i64 = 60;
 
 /// The replicas of one topic on the disk.
@@ -21,12 +22,12 @@ const PERIOD: i64 = 60;
 pub struct TopicUsage {
     pub replicas: usize,
     pub bytes: u64,
-    /// What retention by time deletes within the horizon.
+    /// The bytes that time-based retention will delete within the horizon.
     pub due_bytes: u64,
-    /// The most that they can grow under `retention.bytes`, or before compaction.
+    /// How much the replicas can still grow before `retention.bytes` or compaction limits them.
     pub room_bytes: Option<u64>,
     pub retention_ms: Option<u64>,
-    /// One segment of each, because retention deletes only whole ones.
+    /// The size of one segment for each replica, which the forecast adds because retention deletes only whole segments.
     pub segment_bytes: u64,
 }
 
@@ -36,13 +37,14 @@ struct Growth {
     /// Bytes per millisecond in the last rounds.
     rates: VecDeque<f64>,
     rate: f64,
-    /// The bytes added in this period, and the rates of the two before. They show a writer that comes in bursts.
+    /// The bytes added in the current period. `periods` has the rates of the two previous periods, which reveal a
+    /// producer that writes in bursts.
     added: u64,
     periods: [f64; 2],
 }
 
 impl Growth {
-    /// The bytes that it will have added after some time.
+    /// The bytes by which the topic will have grown after `ms`.
     fn after(&self, ms: i64) -> f64 {
         let (usage, ms) = (&self.usage, ms as f64);
         let mut added = self.rate * ms - usage.due_bytes as f64 * ms / HORIZON_MS as f64;
@@ -60,18 +62,18 @@ impl Growth {
 /// The history of one disk.
 #[derive(Debug, Default)]
 pub struct Forecast {
-    /// The name of all that is not a log is empty.
+    /// The growth by topic name. The empty name stands for all files that are not logs.
     topics: BTreeMap<String, Growth>,
     sampled_ms: i64,
     rounds: i64,
-    /// When the disk last seemed to fill.
+    /// When the disk was last forecast to fill up.
     filling_ms: i64,
     filling_since_ms: Option<i64>,
     others_since_ms: Option<i64>,
 }
 
 impl Forecast {
-    /// After a restart, with the start of the finding that was open before it.
+    /// Resumes after a restart. `filling_since_ms` is the start of the finding that was open before the restart.
     pub fn resume(now: Now, filling_since_ms: Option<i64>) -> Self {
         Self {
             filling_since_ms,
@@ -80,7 +82,8 @@ impl Forecast {
         }
     }
 
-    /// `other_bytes` is what the file system holds besides logs.
+    /// Adds a sample, and returns a finding if the disk is forecast to fill up. `other_bytes` is the space used by
+    /// files other than logs.
     pub fn update(
         &mut self,
         now: Now,
@@ -98,7 +101,8 @@ impl Forecast {
             },
         );
         self.sample(now, topics);
-        // Other files come and go, so they count only once their own growth is trusted to fill the disk.
+        // Files other than logs are often temporary, so they count only once their own growth has lasted long enough to
+        // predict a full disk.
         let others_rate = self.topics[""].rate;
         self.others_since_ms = (others_rate > 0.0).then(|| self.others_since_ms.unwrap_or(now.ms));
         let others_since = self
@@ -118,7 +122,7 @@ impl Forecast {
                 .sum::<f64>()
                 >= usable as f64
         };
-        // A full disk is a finding of its own.
+        // A disk that is already full is reported by another finding.
         if usable == 0 || !is_full_after(HORIZON_MS) {
             self.filling_since_ms
                 .take_if(|_| !now.is_within(PERIOD, self.filling_ms));
@@ -200,7 +204,7 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    /// A topic that grows by 1 GiB an hour, with 26 GiB free at first.
+    /// The finding after `minutes` for a topic that grows by 1 GiB an hour, on a disk that starts with 26 GiB free.
     fn after(minutes: u64, usage: TopicUsage) -> Option<Finding> {
         let (mut forecast, mut found) = (Forecast::default(), None);
         for round in 0..=minutes * 2 {

@@ -1,4 +1,5 @@
-//! The log lines that a node keeps. When it has too many, the kind that takes the most room loses its oldest.
+//! The log lines that a node keeps. When they exceed the size limit, the oldest lines of the kind that uses the most
+//! bytes are dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use crate::Subject;
 
 const BYTES_MAX: usize = 512 << 10;
-/// What follows it in the reason of a rebalance is a client's own text.
+/// In the reason of a rebalance, the text after this separator was supplied by a client.
 pub(crate) const CLIENT_REASON: &str = "; client reason: ";
-/// A longer message or field is cut.
+/// Longer messages and fields are truncated.
 pub const TEXT_CHARS_MAX: usize = 600;
 
-/// The kinds that name topics and groups only where [`Event::subjects`] finds them.
+/// The kinds of events that mention topics and groups only in the fields that [`Event::subjects`] reads.
 const ATTRIBUTED: &[&str] = &[
     "starting",
     "recovered",
@@ -49,7 +50,7 @@ const ATTRIBUTED: &[&str] = &[
     "offsets_expired",
     "files_applied",
 ];
-/// The other kinds that are kept although they are no warnings.
+/// The other kinds of events that are kept although they are not warnings.
 const OTHERS: &[&str] = &[
     "diagnostics_ignored",
     "finding_noted",
@@ -66,7 +67,7 @@ const OTHERS: &[&str] = &[
     "table_rows_erased",
 ];
 
-/// Whether a kind of line at the level `info` is kept. All warnings and errors are.
+/// Whether log lines of this kind are kept at the level `info`. All warnings and errors are kept.
 pub fn is_kept(kind: &str) -> bool {
     ATTRIBUTED.contains(&kind) || OTHERS.contains(&kind)
 }
@@ -76,14 +77,14 @@ pub fn is_kept(kind: &str) -> bool {
 pub struct Event {
     pub at_ms: i64,
     pub level: String,
-    /// The line's `event`.
+    /// The log line's `event` field.
     pub kind: String,
     pub message: String,
     pub fields: BTreeMap<String, String>,
 }
 
 impl Event {
-    /// What it names; `None` if its text may name anything.
+    /// The topics and groups that the event mentions. Returns `None` if its text may mention any topic or group.
     pub fn subjects(&self) -> Option<Vec<Subject>> {
         let named = self.fields.iter().filter_map(|(field, value)| {
             let (kind, name) = match field.as_str() {
@@ -102,7 +103,8 @@ impl Event {
             .then(|| named.collect())
     }
 
-    /// Removes the text that [`Self::subjects`] cannot account for.
+    /// Removes the client's text from the reason, because it may mention topics or groups that [`Self::subjects`] does
+    /// not report.
     pub fn remove_client_reason(&mut self) {
         if let Some(reason) = self.fields.get_mut("reason")
             && let Some(start) = reason.find(CLIENT_REASON)
@@ -121,14 +123,14 @@ impl Event {
     }
 }
 
-/// By kind.
+/// The kept events, by kind.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Events(BTreeMap<String, OfKind>);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct OfKind {
     events: VecDeque<Event>,
-    /// The time of the newest that was dropped.
+    /// The time of the newest event that was dropped.
     dropped_ms: Option<i64>,
     #[serde(skip)]
     bytes: usize,
@@ -148,7 +150,7 @@ impl Events {
         }
     }
 
-    /// Puts the events of earlier processes before these.
+    /// Inserts the events of earlier processes before the current events.
     pub fn prepend(&mut self, earlier: Self) {
         let later = std::mem::take(self);
         for (kind, of_kind) in earlier.0.into_iter().chain(later.0) {
@@ -168,7 +170,7 @@ impl Events {
             .flat_map(|of_kind| &of_kind.events)
     }
 
-    /// The events from a time on, and the kinds of which some were dropped.
+    /// Returns the events since `ms`, and the kinds that have had events dropped since then.
     pub fn since(&self, ms: i64) -> (Vec<Event>, Vec<String>) {
         let events = self
             .0

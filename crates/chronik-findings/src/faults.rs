@@ -1,4 +1,5 @@
-//! The mistakes of clients, as one node sees them. Each kind has its own limit, so a flood of one hides no other.
+//! Tracks the client errors that one node sees. Each kind has its own entry limit, so a flood of one kind does not hide
+//! the others.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +9,9 @@ use crate::text::{argument, plain};
 use crate::{Finding, Now, Subject, combine};
 
 const ENTRIES_PER_KIND: usize = 200;
-/// Occurrences are counted in two windows of this many rounds.
+/// Occurrences are counted in the current and the previous window, each of this many rounds.
 const WINDOW: i64 = 10;
-/// A fault that returns within this many rounds stays one finding.
+/// A fault that recurs within this many rounds continues the same finding.
 const REMEMBERED: i64 = 120;
 const NAME_BYTES_MAX: usize = 1024;
 
@@ -27,14 +28,16 @@ pub enum Fault {
     SaslMismatch,
     LoginFailed,
     Denied,
-    /// Its detail is the name of the similar topic.
+    /// A topic was auto-created under a name that looks like a typo. The fault's detail is the name of the similar
+    /// topic.
     Typo,
     ShortLivedProducer,
     CommitStorm,
 }
 
 impl Fault {
-    /// Its code, the occurrences that make a finding, and the rounds for which that lasts.
+    /// Returns the fault's code, the number of occurrences that make a finding, and the number of rounds for which the
+    /// finding lasts.
     const fn rule(self) -> (&'static Code, u64, i64) {
         match self {
             Self::TooLarge => (code::RECORDS_TOO_LARGE, 1, 20),
@@ -42,7 +45,8 @@ impl Fault {
             Self::TimestampInSeconds => (code::TIMESTAMPS_IN_SECONDS, 1, 20),
             Self::TimestampExpired => (code::TIMESTAMPS_EXPIRED, 1, 20),
             Self::InvalidRecords => (code::RECORDS_REFUSED, 1, 20),
-            // A replaced producer is fenced on two connections of a node at most.
+            // A producer that is replaced normally is fenced on at most two connections of a node, so the threshold is
+            // higher than that.
             Self::Fenced => (code::TRANSACTIONAL_ID_SHARED, 4, 20),
             Self::TlsFailed => (code::TLS_FAILING, 5, 20),
             Self::SaslMismatch => (code::SASL_MISMATCH, 5, 20),
@@ -54,7 +58,7 @@ impl Fault {
         }
     }
 
-    /// What is wrong with the greatest timestamp of a batch that a topic with this retention has accepted.
+    /// The fault, if any, in the maximum timestamp of a batch that a topic with this retention has accepted.
     pub fn of_timestamp(timestamp: i64, now_ms: i64, retention_ms: u64) -> Option<Self> {
         const YEAR_SECONDS: i64 = 365 * 86_400;
         let seconds = now_ms / 1000;
@@ -95,25 +99,26 @@ impl Fault {
     }
 }
 
-/// By kind, subject, and client with the pattern of its id.
+/// The recorded faults by kind, subject and client. The client id in the key is reduced to its pattern.
 #[derive(Debug, Default)]
 pub struct Faults(BTreeMap<Fault, BTreeMap<(Subject, Identity), Entry>>);
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// The last two different ones, the latest first.
+    /// The last two distinct client ids, the latest first.
     client_ids: Vec<String>,
     detail: String,
     first_ms: i64,
     last_ms: i64,
     count: u64,
     longest_pause_ms: i64,
-    /// The occurrences in the window of `last_ms`, and in the one before.
+    /// The occurrences in the window that contains `last_ms`, and in the previous window.
     recent: [u64; 2],
 }
 
 impl Faults {
-    /// Returns whether this is the client's first such fault in a window, and so worth a log line.
+    /// Records an occurrence. Returns whether it is the client's first such fault in this window, and therefore worth
+    /// logging.
     pub fn record(
         &mut self,
         now: Now,
@@ -157,7 +162,7 @@ impl Faults {
         entry.recent[0] == 1 && !is_full
     }
 
-    /// Also forgets the faults that are over.
+    /// Returns the current findings, and removes the faults that have expired.
     pub fn findings(&mut self, now: Now) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (fault, entries) in &mut self.0 {
@@ -198,8 +203,8 @@ impl Faults {
     }
 }
 
-/// Whether a new topic's name is another's with other separators or case, or with one typo in a word. Names that
-/// differ in a number or in a short word belong to a series.
+/// Whether a new topic's name differs from an existing one only in separators or case, or by one typo in a word. Names
+/// that differ in a number or in a short word count as a series, not as a typo.
 pub fn is_typo(new: &str, existing: &str) -> bool {
     const WORD_MIN: usize = 5;
     const SEPARATORS: [char; 3] = ['.', '-', '_'];

@@ -1,4 +1,4 @@
-//! One thing that is wrong.
+//! A finding: one detected problem, warning or note about the cluster, a group or a client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,18 +10,18 @@ use serde::{Deserialize, Serialize};
 use crate::code::{self, Code};
 use crate::text::plain;
 
-/// The most findings of one code that a node reports, and that alerts are kept for.
+/// The maximum number of findings per code that a node reports, and for which alerts are kept.
 pub(crate) const PER_CODE_MAX: usize = 100;
 
-/// The worst comes first.
+/// The severity of a finding. The most severe sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     /// The cluster is not healthy.
     Problem,
-    /// Someone has to act, but exit codes do not change.
+    /// An operator has to act, but exit codes are not affected.
     Warning,
-    /// It is shown, and sends no alert.
+    /// The finding is shown, but sends no alert.
     Note,
 }
 
@@ -54,7 +54,7 @@ impl Subject {
         Self::Node(id.to_string())
     }
 
-    /// Its type, and its name as it was given.
+    /// The subject's type and its unescaped name.
     pub fn parts(&self) -> (&'static str, &str) {
         match self {
             Self::Cluster => ("cluster", ""),
@@ -77,31 +77,32 @@ impl fmt::Display for Subject {
     }
 }
 
-/// Its code and its subject identify it. The fields are keys of JSON output.
+/// A finding, identified by its code and its subject. The field names are keys of the JSON output.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Finding {
-    /// The name of a [`Code`], perhaps of a later release.
+    /// The name of a [`Code`]. It may come from a later release and be unknown here.
     pub code: String,
     pub subject: Subject,
     pub severity: Severity,
-    /// When it began; `None` until a node has seen it.
+    /// When the finding began; `None` until a node has seen it.
     pub since_ms: Option<i64>,
     pub cause: String,
     pub remedy: String,
-    /// The clients behind it.
+    /// The clients that cause the finding.
     pub clients: BTreeSet<String>,
-    /// How often they caused it, where that is counted.
+    /// How often the clients caused the finding, if that is counted.
     pub count: Option<u64>,
-    /// The topics that it is about besides its subject. Only a user who may describe all of them gets it.
+    /// The topics that the finding concerns besides its subject. It is shown only to users who may describe all of
+    /// these topics.
     pub topics: Vec<String>,
-    /// The partition of the first topic, and the offset of the record that it is about.
+    /// The record that the finding concerns: a partition of the first topic, and an offset.
     pub record: Option<(i32, i64)>,
-    /// The node that reports it; `None` if it follows from the responses of all.
+    /// The node that reports the finding. `None` if the finding is derived from the responses of all nodes.
     pub node: Option<i32>,
 }
 
 impl Finding {
-    /// With the severity and the remedy of its code.
+    /// Creates a finding with the default severity and remedy of its code.
     pub fn new(code: &Code, subject: Subject, cause: impl Into<String>) -> Self {
         Self {
             code: code.name.to_owned(),
@@ -157,7 +158,7 @@ impl Finding {
         (self.code.clone(), self.subject.clone())
     }
 
-    /// The cause with the clients behind it.
+    /// The cause, followed by the number of occurrences and the clients involved.
     pub fn summary(&self) -> String {
         let mut text = self.cause.clone();
         text.extend(
@@ -177,7 +178,8 @@ impl Finding {
     }
 }
 
-/// Joins what several nodes report under one code and subject. The worst comes first.
+/// Merges the findings that have the same code and subject, as several nodes may report them. The most severe come
+/// first.
 pub fn combine(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
     let mut combined = BTreeMap::<_, Finding>::new();
     for mut finding in findings {
@@ -203,7 +205,7 @@ pub fn combine(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
     findings
 }
 
-/// Keeps the worst and oldest findings of each code, and returns how many it has dropped.
+/// Keeps the most severe and oldest findings of each code, and returns how many were dropped.
 pub fn limit_per_code(findings: &mut Vec<Finding>) -> usize {
     let (before, mut counts) = (findings.len(), BTreeMap::<String, usize>::new());
     findings.sort_by_key(|finding| (finding.severity, finding.since_ms));

@@ -1,6 +1,7 @@
-//! Judges the groups of one coordinator, each against its own past.
+//! Evaluates the groups of one coordinator, comparing each group with its own history.
 //!
-//! `track` turns samples into a history, and `rules` and `rebalances` turn that into findings. `causes` needs no history.
+//! `track` turns samples into a history, and `rules` and `rebalances` turn the history into findings. `causes` needs no
+//! history.
 
 pub mod causes;
 mod rebalances;
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use self::track::Track;
 use crate::{Finding, Now, Subject};
 
-/// A loss or an expiry stays a finding for this many rounds.
+/// Lost records and expired offsets remain a finding for this many rounds.
 const AFTERMATH: i64 = 120;
 
 /// A group at one moment.
@@ -27,7 +28,7 @@ pub struct GroupSample {
     pub topics: Vec<TopicSample>,
     /// The coordinator's recent events, the oldest first.
     pub events: Vec<(i64, String)>,
-    /// When its last offset expires if nothing changes.
+    /// When the group's last offset will expire if nothing changes.
     pub expires_ms: Option<i64>,
     pub offsets_retention_ms: i64,
 }
@@ -42,10 +43,10 @@ pub struct Member {
 #[derive(Clone, Debug, Default)]
 pub struct TopicSample {
     pub name: String,
-    /// Tells it from a deleted topic of that name.
+    /// Distinguishes the topic from a deleted topic of the same name.
     pub id: chronik_types::Uuid,
     pub is_subscribed: bool,
-    /// Those with an offset or a member.
+    /// The partitions that have a committed offset or an assigned member.
     pub partitions: Vec<PartitionSample>,
 }
 
@@ -53,9 +54,9 @@ pub struct TopicSample {
 pub struct PartitionSample {
     pub partition: i32,
     pub committed: Option<i64>,
-    /// 0 if it is unknown.
+    /// The time of the last commit, or 0 if it is unknown.
     pub committed_ms: i64,
-    /// An index into the members.
+    /// The assigned member, as an index into the group's members.
     pub member: Option<usize>,
     /// `None` if the leader did not respond.
     pub log: Option<LogFacts>,
@@ -64,7 +65,7 @@ pub struct PartitionSample {
 /// A partition, and the first offset that a group has never read.
 pub type Position = (i32, i64);
 
-/// What a leader knows about a partition and a position in it.
+/// The leader's information about a partition's log and about one position in it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogFacts {
@@ -72,30 +73,31 @@ pub struct LogFacts {
     pub end: i64,
     /// The last stable offset.
     pub stable: i64,
-    /// Records before it were deleted on request, or before this node was the leader.
+    /// Records below this offset were deleted on request, or before this node became the leader.
     pub trimmed: i64,
     /// Whether the last offset may be a transaction marker, which some consumers never commit.
     pub has_markers: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expiry: Option<Expiry>,
-    /// The recent fetches of deleted records.
+    /// The recent fetches that asked for deleted records.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub misses: Vec<Miss>,
 }
 
-/// How close retention is to the record at a position.
+/// How close the record at a position is to being deleted by retention.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Expiry {
-    /// How much of the retention it has used up.
+    /// The percentage of the retention limit that the record has used up.
     pub percent: u64,
-    /// `None` if `retention.bytes` is closer.
+    /// The time until the record is deleted. `None` if `retention.bytes` is the closer limit.
     pub left_ms: Option<i64>,
-    /// The value of that setting.
+    /// The value of the closer limit: `retention.ms` or `retention.bytes`.
     pub limit: u64,
 }
 
 impl Expiry {
-    /// For a segment whose newest record has this age, and which so many bytes follow.
+    /// Computes the expiry of a segment whose newest record is `age_ms` old, and that is followed by `later_bytes` in
+    /// the log.
     pub fn of(
         age_ms: i64,
         later_bytes: u64,
@@ -117,7 +119,7 @@ impl Expiry {
     }
 }
 
-/// A fetch below the log start, with the log's bounds at that time.
+/// A fetch below the log start offset, with the log's bounds at that time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Miss {
     pub offset: i64,
@@ -131,7 +133,7 @@ pub struct Loss {
     pub topic: String,
     pub partition: i32,
     pub records: i64,
-    /// They are all below this offset.
+    /// All lost records are below this offset.
     pub upto: i64,
 }
 
@@ -143,7 +145,8 @@ pub struct Judge {
 }
 
 impl Judge {
-    /// The position to ask the leader about. After a reset to an earlier offset, the records in between were read once.
+    /// The position to query the leader for: the first offset that the group has never read. After a reset to an
+    /// earlier offset, this is beyond the committed offset, because the records in between were already read once.
     pub fn position(&self, group: &str, topic: &str, partition: &PartitionSample) -> Position {
         let known = self
             .tracks
@@ -158,7 +161,8 @@ impl Judge {
         )
     }
 
-    /// `open` returns what an earlier coordinator had found, which holds until this one can tell.
+    /// Adds a sample of a group and updates its findings. `open` returns the findings of an earlier coordinator, which
+    /// are kept until this coordinator has enough history of its own.
     pub fn observe(
         &mut self,
         now: Now,
@@ -175,7 +179,7 @@ impl Judge {
         self.expired.retain(|finding| finding.subject != subject);
     }
 
-    /// Forgets the groups that were not observed in this round.
+    /// Removes the groups that were not observed in this round.
     pub fn end_round(&mut self, now: Now) {
         self.tracks.retain(|name, track| {
             let is_gone = track.sampled_ms != now.ms;
@@ -217,7 +221,7 @@ impl Judge {
     }
 }
 
-/// Whether a tool has made up the group id for one run. Once such a group is empty, no one will use it again.
+/// Whether a tool generated the group id for a single run. Once such a group is empty, it will not be used again.
 pub fn is_generated(group: &str) -> bool {
     const PREFIXES: [&str; 5] = [
         "console-consumer-",

@@ -21,7 +21,7 @@ use cache::{Cache, Key, Lookup};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Limits all requests for one schema and its references together.
+/// Runs `lookup` with one timeout that covers all requests for a schema and its references.
 pub async fn within_lookup_timeout<T>(
     lookup: impl Future<Output = Result<T, RegistryError>>,
 ) -> Result<T, RegistryError> {
@@ -31,7 +31,7 @@ pub async fn within_lookup_timeout<T>(
     })
 }
 
-/// Its clones share one cache, so they must serve only users who may read the same schemas.
+/// A decoder of keys and values. Clones share one cache, so they must serve only users who may read the same schemas.
 #[derive(Clone)]
 pub struct Decoder {
     registry: Registry,
@@ -39,7 +39,7 @@ pub struct Decoder {
     clock: Clock,
 }
 
-/// The schemas of one record, so that it can be decoded on another thread.
+/// The schemas of one record, fetched in advance so that the record can be decoded on another thread.
 #[derive(Clone, Default)]
 pub struct Resolved {
     key: Option<Lookup>,
@@ -53,7 +53,7 @@ enum Part {
 }
 
 impl Decoder {
-    /// Starts with an empty cache.
+    /// Creates a decoder with an empty cache.
     pub fn new(registry: Registry) -> Self {
         Self {
             registry,
@@ -68,17 +68,18 @@ impl Decoder {
         has_id(Part::Key) || has_id(Part::Value)
     }
 
-    /// As [`Self::has_schema_id`], but also for a key that could be an integer or a UUID.
+    /// Like [`Self::has_schema_id`], but also counts a key that could equally be a plain integer or UUID.
     pub fn may_have_schema_id(record: &Record<'_>) -> bool {
         Part::Key.framed(record).is_some() || Part::Value.framed(record).is_some()
     }
 
-    /// The value for [`Record::decodings`].
+    /// Decodes the key and value of a record. The result is meant for [`Record::decodings`].
     pub async fn decode(&self, record: &Record<'_>) -> Decodings {
         self.resolve(record).await.decode(record)
     }
 
-    /// Finds the schemas of the parts whose encoding is [`Encoding::Auto`]. It may be cancelled.
+    /// Looks up the schemas of the key and the value, where their encoding is [`Encoding::Auto`]. The future may be
+    /// cancelled.
     pub async fn resolve(&self, record: &Record<'_>) -> Resolved {
         Resolved {
             key: self.resolve_part(Part::Key, record).await,
@@ -116,7 +117,7 @@ impl Decoder {
 }
 
 impl Resolved {
-    /// `record` is the one that was resolved.
+    /// Decodes `record`, which must be the record that these schemas were resolved for.
     pub fn decode(&self, record: &Record<'_>) -> Decodings {
         Decodings {
             key: Part::Key.decode(record, self.key.as_ref()),
@@ -135,7 +136,8 @@ impl Part {
         record.headers.iter().rfind(is_named)?.value.as_deref()
     }
 
-    /// `None` for a part without a schema id, and an error for a header without one.
+    /// Splits the key or value into schema id and payload. Returns `None` if it has no schema id, and an error if its
+    /// schema id header holds no id.
     fn framed<'a>(self, record: &Record<'a>) -> Option<Result<Framed<'a>, String>> {
         let (bytes, encoding) = match self {
             Self::Key => (record.key?, record.encodings.key),

@@ -1,28 +1,28 @@
-//! Schemas printed for people, and the lines in which two of them differ.
+//! Pretty-prints schemas and computes the line diff of two schemas.
 
 use chronik_schema::json::Json;
 
 use crate::Definition;
 
-/// A value within this many bytes stays on one line.
+/// A value of at most this many bytes stays on one line.
 const INLINE_BYTES_MAX: usize = 72;
 /// Deeper values stay on one line, so that indentation cannot multiply a schema's size.
 const INDENTS_MAX: usize = 16;
-/// With more changed lines, everything between the common start and end is shown as replaced.
+/// If more lines than this changed, everything between the common prefix and the common suffix is shown as replaced.
 const EDITS_MAX: usize = 1000;
 
 /// A row of a side-by-side view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Line<'a> {
-    /// In both texts: the old line and the new one, which may differ in a final comma.
+    /// A line that is in both texts, in its old and its new form. The two may differ in a trailing comma.
     Same(&'a str, &'a str),
-    /// Only in the old text.
+    /// A line that is only in the old text.
     Removed(&'a str),
-    /// Only in the new text.
+    /// A line that is only in the new text.
     Added(&'a str),
 }
 
-/// Avro and JSON Schema are indented, with the same keys and numbers. Other text is unchanged.
+/// Indents an Avro schema or a JSON Schema without changing its keys and numbers. Other text is returned unchanged.
 pub fn pretty(definition: &Definition) -> String {
     let text = definition.schema.trim_start_matches('\u{feff}');
     let Ok(json) = Json::parse(text) else {
@@ -69,7 +69,8 @@ fn write(json: &Json, depth: usize, is_inline: bool, out: &mut String) {
     out.push(brackets[1]);
 }
 
-/// `None` if the value is longer than `bytes` or lists fields, each of which gets its own line.
+/// Returns how much of `bytes` is left after printing the value on one line. Returns `None` if the value is too long,
+/// or if it lists fields, because each field gets its own line.
 fn bytes_left(json: &Json, bytes: usize) -> Option<usize> {
     let is_object = |json: &Json| matches!(json, Json::Object(_));
     let bytes = bytes.checked_sub(4)?;
@@ -86,7 +87,7 @@ fn bytes_left(json: &Json, bytes: usize) -> Option<usize> {
     }
 }
 
-/// All lines of both texts in order; within a change the removed ones come first.
+/// Returns the diff with all lines of both texts in order. Within a change, the removed lines come first.
 pub fn lines<'a>(old: &'a str, new: &'a str) -> Vec<Line<'a>> {
     let (old, new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
     let start = common(old.iter(), new.iter());
@@ -110,7 +111,8 @@ pub fn lines<'a>(old: &'a str, new: &'a str) -> Vec<Line<'a>> {
     lines
 }
 
-/// A field that is appended gives the one before it a comma, which is no change of that field.
+/// Counts the equal lines at the start of both sequences. Trailing commas are ignored, because appending a field adds a
+/// comma to the previous field without changing it.
 fn common<'a>(
     old: impl Iterator<Item = &'a &'a str>,
     new: impl Iterator<Item = &'a &'a str>,
@@ -120,11 +122,11 @@ fn common<'a>(
     old.zip(new).take_while(is_same).count()
 }
 
-/// The indexes of the lines of a longest common subsequence, by Myers' algorithm.
+/// Returns the line indexes of a longest common subsequence, found with Myers' algorithm.
 fn matches(old: &[&str], new: &[&str]) -> Option<Vec<(usize, usize)>> {
-    // `rounds[edits][removals]` is the furthest index in `old` that such a path reaches.
+    // `rounds[edits][removals]` is the furthest index in `old` that a path with that many edits and removals reaches.
     let mut rounds: Vec<Vec<usize>> = Vec::new();
-    // The index in `old` after a path's last edit, and its removals before that edit.
+    // Returns the index in `old` after a path's last edit, and the number of removals before that edit.
     let step = |before: Option<&Vec<usize>>, removals: usize| {
         let Some(before) = before else {
             return (0, 0);
@@ -196,7 +198,7 @@ mod tests {
         );
     }
 
-    /// Returns how many lines are the same.
+    /// Checks that the diff reproduces both texts, and returns the number of unchanged lines.
     fn check(old: &str, new: &str) -> usize {
         let (mut before, mut after, mut same) = (String::new(), String::new(), 0);
         for line in lines(old, new) {

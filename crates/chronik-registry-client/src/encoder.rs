@@ -12,7 +12,8 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// `number` is the version, by default the latest. `message` names a Protobuf message, by default the first.
+    /// Fetches version `number` of the subject, by default the latest. `message` selects a Protobuf message type, by
+    /// default the first.
     pub async fn new(
         registry: &Registry,
         subject: &str,
@@ -36,12 +37,12 @@ impl Encoder {
         })
     }
 
-    /// The version that it encodes with.
+    /// The version that this encoder uses.
     pub fn version(&self) -> &Version {
         &self.version
     }
 
-    /// The schema id and the payload. An error names the field.
+    /// Returns the schema id followed by the encoded payload. An error names the invalid field.
     pub fn encode(&self, json: &str) -> Result<Vec<u8>, String> {
         match self.schema.encode(json, self.message.as_deref()) {
             Ok(payload) => Ok(wire::frame(self.version.id, &payload)),

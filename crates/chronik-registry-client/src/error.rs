@@ -1,4 +1,4 @@
-//! Why a call to a registry failed.
+//! The errors of calls to a schema registry.
 
 use std::fmt;
 
@@ -6,13 +6,13 @@ use serde::Deserialize;
 
 use crate::Response;
 
-/// A registry may quote whole schemas in a message.
+/// Error messages are truncated to this length, because a registry may quote whole schemas in them.
 const MESSAGE_CHARS_MAX: usize = 8192;
 
 /// A failed call. Its text names the cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegistryError {
-    /// There was no response, for this reason. A change may still have taken effect.
+    /// No response arrived; the string is the cause. A requested change may still have taken effect.
     Unreachable(String),
     /// The registry responded with an error.
     Refused {
@@ -20,17 +20,18 @@ pub enum RegistryError {
         status: u16,
         /// The API's `error_code`, such as 40401.
         code: u32,
-        /// The registry's text.
+        /// The registry's error message.
         message: String,
     },
-    /// The response is not that of a schema registry.
+    /// The response does not look like a schema registry's response.
     Unexpected(String),
-    /// A schema or its references cannot be used, for this reason.
+    /// A schema or its references cannot be used; the string is the cause.
     Schema(String),
 }
 
 impl RegistryError {
-    /// A body in another format is not quoted: a proxy's page may repeat the request's headers.
+    /// Converts an error response. A body that is not in the registry's error format is not quoted, because a proxy's
+    /// error page may repeat the request's headers.
     pub(crate) fn from_response(response: &Response) -> Self {
         #[derive(Deserialize)]
         struct Body {
@@ -77,7 +78,8 @@ impl RegistryError {
         }
     }
 
-    /// Whether the subject, version, schema or setting does not exist. The code 404 is a missing route.
+    /// Whether the subject, version, schema or setting does not exist. The error code 404 is excluded, because it means
+    /// an unknown route.
     pub fn is_not_found(&self) -> bool {
         self.status() == Some(404) && self.code() != Some(404)
     }

@@ -1,20 +1,20 @@
 //! A message of a compatibility check, split into its parts.
 
-/// The built-in registry writes `DIRECTION: RULE at PATH: TEXT`, where ` at PATH` may be absent.
+/// A parsed message. The built-in registry writes `DIRECTION: RULE at PATH: TEXT`, where ` at PATH` may be absent.
 #[derive(Clone, Copy, Debug)]
 pub struct Finding<'a> {
-    /// Which version cannot read the data of which other.
+    /// The direction of the failed check: which version cannot read data written with which other version.
     pub direction: &'a str,
     /// The name of the broken rule.
     pub rule: &'a str,
-    /// The field or keyword that breaks it.
+    /// The field or keyword that breaks the rule.
     pub path: Option<&'a str>,
     /// The explanation.
     pub text: &'a str,
 }
 
 impl<'a> Finding<'a> {
-    /// `None` for a message in another form.
+    /// Returns `None` if the message has another form.
     pub fn parse(message: &'a str) -> Option<Self> {
         let (direction, finding) = message.split_once(": ")?;
         let (cause, text) = finding.split_once(": ")?;

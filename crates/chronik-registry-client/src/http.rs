@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::{Request, Response, Transport};
 
 const RESPONSE_MIB_MAX: usize = 32;
-/// A read that takes longer tries the other URLs before it waits for this one again.
+/// A GET that takes longer than this is abandoned. The other URLs are tried next, and then the slow one again.
 const DEFER_AFTER: Duration = Duration::from_secs(2);
 
 /// Returns the token for a request that begins now.
@@ -38,11 +38,11 @@ pub enum Login {
     },
     /// A token that stays the same.
     Bearer(String),
-    /// A token that may change.
+    /// A token that is obtained anew for each request, because it may change.
     Renewed(Arc<RenewedToken>),
 }
 
-/// A registry's URLs, with its login and trust store.
+/// An HTTP transport: a registry's URLs, with the login and the trust store.
 pub struct HttpTransport {
     /// Valid URLs without a final slash; at least one.
     bases: Vec<String>,
@@ -53,7 +53,8 @@ pub struct HttpTransport {
 }
 
 impl HttpTransport {
-    /// `urls` has commas between them. The client's timeout applies to each. An error never quotes a URL.
+    /// `urls` is a comma-separated list. The client's timeout applies to each URL separately. An error never quotes a
+    /// URL.
     pub fn new(urls: &str, client: Client, login: Login) -> Result<Self, String> {
         Ok(Self {
             bases: Self::parse_urls(urls)?,
@@ -63,7 +64,7 @@ impl HttpTransport {
         })
     }
 
-    /// Checks a list of URLs.
+    /// Splits and validates a comma-separated list of URLs.
     pub fn parse_urls(urls: &str) -> Result<Vec<String>, String> {
         let urls = urls.split(',').map(|url| url.trim().trim_end_matches('/'));
         let bases: Vec<_> = urls.filter(|url| !url.is_empty()).collect();

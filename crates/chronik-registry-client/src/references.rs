@@ -9,7 +9,7 @@ use chronik_schema::{IMPORT_BYTES_MAX, IMPORTS_MAX, Import, Schema};
 use crate::{Definition, Deleted, Registry, RegistryError, qualify};
 
 impl Registry {
-    /// Fetches the references of a schema of `subject`, and parses it.
+    /// Fetches the references of `definition`, a schema of `subject`, and parses the schema.
     pub async fn parse(
         &self,
         subject: &str,
@@ -18,8 +18,8 @@ impl Registry {
         Ok(self.parse_sized(subject, definition).await?.0)
     }
 
-    /// Fetches and parses the schema that a record names, and also returns the size of its texts. `usual` is the
-    /// subject of the topic's keys or values, which selects the context.
+    /// Fetches and parses the schema that a record's id names, and also returns the total size of its texts.
+    /// `default_subject` is the subject of the topic's keys or values, which selects the context.
     pub async fn schema_of_record(
         &self,
         id: SchemaId,
@@ -34,7 +34,7 @@ impl Registry {
             .await
     }
 
-    /// Also returns the size of all texts.
+    /// Like `parse`, but also returns the total size of the schema's text and the imported texts.
     async fn parse_sized(
         &self,
         subject: &str,
@@ -55,7 +55,8 @@ impl Registry {
         }
     }
 
-    /// Dependencies come first. Each name is fetched once, so a cycle ends.
+    /// Fetches all direct and indirect references, with dependencies first. Each name is fetched once, so a cycle
+    /// cannot loop forever.
     async fn imports(
         &self,
         subject: &str,

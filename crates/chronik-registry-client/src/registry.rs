@@ -1,6 +1,6 @@
 //! The calls of the REST API.
 //!
-//! A scope is a subject, a context (`:.name:`), or the empty text for the whole registry.
+//! A scope is a subject, a context (`:.name:`), or the empty string for the whole registry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::{Definition, RegistryError, Request, Transport, Version, qualify};
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 const PAGE_NAMES: usize = 100_000;
 const PAGE_SCHEMAS: usize = 1000;
-/// No registry limits its pages to fewer items, so a shorter page is the last.
+/// No registry caps its page size below this, so a shorter page is the last one.
 const PAGE_ITEMS_MIN: usize = 100;
 const LIST_ITEMS_MAX: usize = 2_000_000;
 
@@ -39,9 +39,9 @@ pub type Config = Map<String, Value>;
 /// Whether a call sees soft-deleted versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deleted {
-    /// It does not.
+    /// Soft-deleted versions are left out.
     Hidden,
-    /// It does.
+    /// Soft-deleted versions are included.
     Included,
 }
 
@@ -54,24 +54,24 @@ impl Deleted {
     }
 }
 
-/// A registry, as one login sees it. Nothing is cached.
+/// A client of one registry with one login. It caches nothing.
 #[derive(Clone)]
 pub struct Registry(Arc<dyn Transport>);
 
 impl Registry {
-    /// Sends nothing yet.
+    /// Creates the client without sending a request.
     pub fn new(transport: Arc<dyn Transport>) -> Self {
         Self(transport)
     }
 
-    /// The id of the Kafka cluster that stores the registry, if the registry names one.
+    /// The id of the Kafka cluster that stores the registry's data, if the registry reports it.
     pub async fn kafka_cluster_id(&self) -> Result<Option<String>> {
         let metadata: Value = self.get("/v1/metadata/id".to_owned()).await?;
         let id = metadata["scope"]["clusters"]["kafka-cluster"].as_str();
         Ok(id.map(str::to_owned))
     }
 
-    /// The highest id that the context of a version has ever given out, if the registry names it.
+    /// The highest id ever assigned in the context of `version`, if the registry reports it.
     pub async fn highest_id(&self, version: &Version) -> Result<Option<i32>> {
         let (id, subject) = (version.id, escape(&version.subject));
         let path = format!("/schemas/ids/{id}?fetchMaxId=true&subject={subject}");
@@ -96,7 +96,7 @@ impl Registry {
         self.pages(&path, PAGE_NAMES, i32::clone).await
     }
 
-    /// The same for the versions that are not deleted; empty if the subject has none.
+    /// The numbers of a subject's versions that are not deleted, ascending. Empty if the subject has none.
     pub async fn live_versions(&self, subject: &str) -> Result<Vec<i32>> {
         Ok(found(self.versions(subject, Deleted::Hidden).await)?.unwrap_or_default())
     }
@@ -109,7 +109,7 @@ impl Registry {
         match listed.await {
             // Some registries lack this route, and a page of large schemas can exceed a limit.
             Err(error) if matches!(error.status(), Some(404 | 405 | 422)) => {}
-            // A registry without contexts takes the wildcard as the start of a name.
+            // A registry without contexts treats the wildcard as a literal prefix, and so lists nothing.
             Ok(listed) if listed.is_empty() && prefix.is_empty() => {}
             listed => return listed,
         }
@@ -120,7 +120,7 @@ impl Registry {
         Ok(versions)
     }
 
-    /// A version; `None` is the latest.
+    /// Fetches one version of a subject. A `number` of `None` selects the latest.
     pub async fn version(
         &self,
         subject: &str,
@@ -135,8 +135,8 @@ impl Registry {
         .await
     }
 
-    /// The schema of a record's id, and its subject if the registry names one. Each context counts its
-    /// ids, so `subject` says where to search first.
+    /// Fetches the schema for a record's id, and its subject if the registry reports one. Each context numbers its ids
+    /// separately, so `subject` selects the context to search first.
     pub async fn schema(
         &self,
         id: SchemaId,
@@ -157,7 +157,7 @@ impl Registry {
         Ok((found.definition, found.subject))
     }
 
-    /// The contexts that have a GUID's schema: `.` and `.name`.
+    /// The contexts that contain the schema with this GUID, as `.` or `.name`.
     pub(crate) async fn contexts_of(&self, guid: SchemaId) -> Result<Vec<String>> {
         #[derive(Deserialize)]
         struct Holder {
@@ -167,7 +167,7 @@ impl Registry {
         Ok(holders.into_iter().map(|holder| holder.context).collect())
     }
 
-    /// Gives each reference of a subject's schema a number, because not every registry takes -1 for the latest version.
+    /// Replaces the version -1 in each reference with the latest version number, because not every registry accepts -1.
     pub async fn number_references(
         &self,
         subject: &str,
@@ -200,8 +200,7 @@ impl Registry {
         found(self.call("POST", path, Some(json!(definition))).await)
     }
 
-    /// Registers a schema, or finds it in the subject. Returns its id, and its version if the registry
-    /// names it.
+    /// Registers a schema, or finds it in the subject. Returns its id, and its version if the registry reports it.
     pub async fn register(
         &self,
         subject: &str,
@@ -224,8 +223,8 @@ impl Registry {
         Ok(self.call::<Added>("POST", path, Some(body)).await?.id)
     }
 
-    /// Why the schema is incompatible with a version, or with those that a registration would compare it
-    /// with; empty if it is compatible.
+    /// Returns the reasons why the schema is incompatible with version `number`, or by default with the versions that a
+    /// registration would compare it with. The list is empty if the schema is compatible.
     pub async fn check(
         &self,
         subject: &str,
@@ -253,7 +252,8 @@ impl Registry {
         })
     }
 
-    /// Fails with the status 422 for an invalid schema, which [`Registry::check`] calls incompatible.
+    /// Fails with the status 422 if the schema is invalid. [`Registry::check`] only reports such a schema as
+    /// incompatible.
     pub async fn validate(&self, subject: &str, definition: &Definition) -> Result<()> {
         let path = format!("/compatibility/subjects/{}/versions", escape(subject));
         self.change("POST", path, Some(json!(definition))).await
@@ -265,7 +265,7 @@ impl Registry {
         self.call("DELETE", path, None).await
     }
 
-    /// Deletes one version in the same way.
+    /// Deletes one version of a subject. A permanent delete needs a soft one first.
     pub async fn delete_version(
         &self,
         subject: &str,
@@ -285,7 +285,7 @@ impl Registry {
         text_field(&self.get(path).await?, "compatibilityLevel")
     }
 
-    /// The configuration that a scope has of its own.
+    /// The configuration that is set on the scope itself, not inherited.
     pub async fn own_config(&self, scope: &str) -> Result<Option<Config>> {
         found(self.get(scoped("/config", scope)).await)
     }
@@ -297,7 +297,7 @@ impl Registry {
             .await
     }
 
-    /// Sets the fields that [`Registry::own_config`] returned.
+    /// Sets a scope's configuration from fields in the form that [`Registry::own_config`] returns.
     pub async fn set_config(&self, scope: &str, config: &Config) -> Result<()> {
         let mut body = config.clone();
         if let Some(level) = body.remove("compatibilityLevel") {
@@ -318,13 +318,14 @@ impl Registry {
         text_field(&self.get(path).await?, "mode")
     }
 
-    /// The mode that a scope has of its own.
+    /// The mode that is set on the scope itself, not inherited.
     pub async fn own_mode(&self, scope: &str) -> Result<Option<String>> {
         let fields = found(self.get(scoped("/mode", scope)).await)?;
         fields.map(|fields| text_field(&fields, "mode")).transpose()
     }
 
-    /// Sets a scope's mode, or removes its own. `IMPORT` is forced, so the scope keeps its versions.
+    /// Sets a scope's mode, or removes it if `mode` is `None`. The change is forced, so a scope that has versions can
+    /// enter `IMPORT` and keeps them.
     pub async fn set_mode(&self, scope: &str, mode: Option<&str>) -> Result<()> {
         let path = scoped("/mode", scope);
         match mode {
@@ -336,7 +337,8 @@ impl Registry {
         }
     }
 
-    /// Reads until a page has nothing new: a registry may ignore the paging, or have a lower limit.
+    /// Reads pages until one has no new items, because a registry may ignore the paging parameters or use a smaller
+    /// page size.
     async fn pages<T: DeserializeOwned, K: Ord>(
         &self,
         path: &str,
@@ -360,7 +362,7 @@ impl Registry {
         )))
     }
 
-    /// Any other route. `path` is percent-encoded.
+    /// Sends a GET to a route that has no method here. `path` must be percent-encoded.
     pub async fn get<T: DeserializeOwned>(&self, path: String) -> Result<T> {
         self.call("GET", path, None).await
     }
@@ -414,10 +416,10 @@ fn text_field(fields: &Config, name: &str) -> Result<String> {
     text.ok_or_else(|| RegistryError::Unexpected(format!("it has no {name}")))
 }
 
-/// A text as one segment of a path, or as a value in a query.
+/// Percent-encodes a string for use as one path segment or as a query value.
 pub fn escape(text: &str) -> String {
     match text {
-        // A proxy would take these as steps in the path.
+        // A proxy would resolve these as relative path segments.
         "." | ".." => "%2E".repeat(text.len()),
         text => utf8_percent_encode(text, ESCAPED).to_string(),
     }

@@ -1,4 +1,4 @@
-//! The calls, the decoder and the encoder, against scripted responses.
+//! Tests the API calls, the decoder and the encoder against scripted responses.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::*;
 
-/// Responds by the start of the path, and otherwise with 40403.
+/// A transport that selects a response by the prefix of the request's path. Other paths get the error 40403.
 struct Script {
     responses: Vec<(&'static str, Value)>,
     is_down: bool,
@@ -44,7 +44,7 @@ fn scripted(responses: Vec<(&'static str, Value)>, is_down: bool) -> (Registry, 
     (Registry::new(script.clone()), script)
 }
 
-/// Schema 5 in the context `.eu` refers to another one.
+/// A registry in which schema 5 of the context `.eu` references another schema.
 fn orders() -> (Registry, Arc<Script>) {
     let order = json!({
         "subject": ":.eu:t-value", "version": 2, "id": 5,

@@ -1,10 +1,11 @@
-//! How a request reaches a registry.
+//! The interface through which requests reach a registry.
 
 use chronik_io::task::BoxFuture;
 
 /// Sends the requests of one login.
 pub trait Transport: Send + Sync {
-    /// Returns within a limited time. An error says why there is no response, and has no secret.
+    /// Sends a request and returns within a limited time. An error says why there is no response, and contains no
+    /// secret.
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, String>>;
 }
 
@@ -13,7 +14,7 @@ pub trait Transport: Send + Sync {
 pub struct Request {
     /// `GET`, `POST`, `PUT` or `DELETE`.
     pub method: &'static str,
-    /// Percent-encoded, with a leading slash and with the query.
+    /// The percent-encoded path, with a leading slash and including the query.
     pub path: String,
     /// JSON text.
     pub body: Option<String>,

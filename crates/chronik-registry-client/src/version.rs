@@ -1,4 +1,4 @@
-//! Schemas and versions as the REST API has them, and the names of subjects in contexts.
+//! Schemas and versions as the REST API represents them, and the names of subjects in contexts.
 
 use std::path::Path;
 
@@ -11,28 +11,28 @@ use crate::RegistryError;
 /// One version of a subject.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Version {
-    /// With its context, unless that is the default one.
+    /// The subject's name. It includes the context, unless that is the default context.
     pub subject: String,
-    /// The number within the subject.
+    /// The version number within the subject.
     pub version: i32,
-    /// The id in records.
+    /// The schema id that records carry.
     pub id: i32,
-    /// Older registries have none.
+    /// The schema's GUID. Older registries have no GUIDs.
     pub guid: Option<String>,
-    /// Whether it is soft-deleted. Older registries do not say.
+    /// Whether the version is soft-deleted. Older registries do not report this.
     pub deleted: Option<bool>,
     /// The schema.
     #[serde(flatten)]
     pub definition: Definition,
 }
 
-/// What is registered.
+/// A schema with its type, references, metadata and rules, as it is registered.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Definition {
-    /// The text.
+    /// The schema's text.
     pub schema: String,
-    /// `None` is Avro.
+    /// The schema's type. `None` means Avro.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schema_type: Option<String>,
     /// The schemas that the text imports.
@@ -42,10 +42,10 @@ pub struct Definition {
         skip_serializing_if = "Vec::is_empty"
     )]
     pub references: Vec<Reference>,
-    /// Passed on unchanged.
+    /// The schema's metadata, which this client passes on unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Value>,
-    /// Passed on unchanged.
+    /// The schema's rules, which this client passes on unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_set: Option<Value>,
 }
@@ -55,9 +55,9 @@ pub struct Definition {
 pub struct Reference {
     /// The name that the schema's text uses.
     pub name: String,
-    /// Without a context, it is in that of the referring schema.
+    /// The referenced subject. A name without a context is in the context of the referring schema.
     pub subject: String,
-    /// -1 is the latest.
+    /// The referenced version. -1 means the latest.
     pub version: i32,
 }
 
@@ -76,7 +76,7 @@ impl Definition {
         self.schema_type.as_deref().unwrap_or("AVRO")
     }
 
-    /// Fails for a type that only another registry knows.
+    /// The schema's format. Fails for a type that only other registries support.
     pub fn format(&self) -> Result<Format, RegistryError> {
         let name = self.type_name();
         let format = Format::from_name(name);
@@ -93,7 +93,7 @@ pub fn context_of(subject: &str) -> &str {
     }
 }
 
-/// The subject that a reference in a schema of `referrer` means.
+/// Returns the full name of `subject` when it is referenced from a schema of the subject `referrer`.
 pub fn qualify(subject: &str, referrer: &str) -> String {
     match subject.strip_prefix(":.:") {
         Some(name) => name.to_owned(),
@@ -106,8 +106,8 @@ fn null_as_empty<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Refer
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
-/// The type of a schema, by its file's extension and its content.
-/// Many Avro schemas are in `.json` files, and as a JSON Schema most of them would be invalid.
+/// Guesses the format of a schema from its file extension and its content. The extension is not enough, because many
+/// Avro schemas are in `.json` files, and most of them would be invalid as JSON Schemas.
 pub fn detect_format(path: &str, text: &str) -> Option<Format> {
     let extension = Path::new(path)
         .extension()

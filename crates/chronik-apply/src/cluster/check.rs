@@ -1,4 +1,5 @@
-//! Has the cluster validate each change without making it, and counts what the settings would delete.
+//! Asks the cluster to validate each change without applying it, and counts the records that the new settings would
+//! delete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,7 @@ impl Cluster<'_> {
                     | ErrorCode::GroupAuthorizationFailed
                     | ErrorCode::ClusterAuthorizationFailed,
                 ) if purpose == Purpose::Diff => denied += 1,
-                // Nodes are still starting, or another client is changing the topic.
+                // These errors are transient: nodes are still starting, or another client is changing the topic.
                 Some(
                     ErrorCode::InvalidReplicationFactor
                     | ErrorCode::TopicAlreadyExists
@@ -95,7 +96,8 @@ impl Cluster<'_> {
                     let planned = client
                         .operate(&Operation::SetReplicationFactor(topic.clone(), *to), true)
                         .await?;
-                    // The controller has compared the factor with a value that this run changes first.
+                    // A refusal that mentions `min.insync.replicas` is ignored if this run changes that setting first,
+                    // because the controller compared the factor with the old value.
                     let targets = [ConfigTarget::Topic(topic.clone()), ConfigTarget::Cluster];
                     let is_outdated = targets
                         .iter()
@@ -105,7 +107,7 @@ impl Cluster<'_> {
                         .filter(|error| !(is_outdated && error.to_string().contains(MIN_ISR)))
                         .map_or(Ok(()), Err)
                 }
-                // These APIs cannot only validate.
+                // These APIs have no validate-only mode.
                 Change::SetCompatibility { .. }
                 | Change::RegisterSchema { .. }
                 | Change::AddAcl(_)
@@ -215,12 +217,14 @@ impl Cluster<'_> {
     }
 }
 
-/// Kafka does not report `log.retention.hours` among the values that a topic falls back to.
+/// Whether the change removes `retention.ms` or `log.retention.ms`. The topic may then fall back to
+/// `log.retention.hours`, which Kafka does not report among its synonyms.
 fn can_expose_default_retention(change: &ConfigChange) -> bool {
     matches!(change, ConfigChange::Delete(name) if name == "retention.ms" || name == "log.retention.ms")
 }
 
-/// A refusal, at the line of the setting that it names, and with the setting that was probably meant.
+/// Formats a refusal. The message points to the line of the setting that the error names, and suggests the setting that
+/// was probably meant.
 fn describe(spec: &Spec, change: &Listed<Change>, error: &ClientError) -> String {
     let cause = match error {
         ClientError::Refused {

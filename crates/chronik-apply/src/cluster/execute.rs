@@ -1,4 +1,4 @@
-//! Makes the changes of a plan, and reads them back. Neighbouring changes of one kind are sent together.
+//! Applies the changes of a plan, and reads them back. Adjacent changes of the same kind are sent together.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -14,11 +14,12 @@ use crate::change::Change;
 use crate::plan::Plan;
 use crate::spec::{Listed, Spec};
 
-/// A tenth of the metadata records that a controller takes in one request.
+/// A tenth of the number of metadata records that a controller accepts in one request.
 const RECORDS_PER_REQUEST: usize = 1000;
-/// Assumed for a topic that has the brokers' default.
+/// The partition count assumed for a topic that uses the brokers' default.
 const DEFAULT_PARTITIONS: usize = 20;
-/// A broker learns of a change some time after the controller has confirmed it.
+/// How long to wait for the changes to become visible. A broker learns of a change some time after the controller has
+/// confirmed it.
 const READ_BACK_MAX: Duration = Duration::from_secs(30);
 
 impl Cluster<'_> {
@@ -44,7 +45,7 @@ impl Cluster<'_> {
                 Change::RegisterSchema { .. } | Change::SetCompatibility { .. } => {
                     unreachable!("a plan begins with these")
                 }
-                // Each placement counts the earlier ones.
+                // These run one at a time, because each replica placement takes the earlier ones into account.
                 Change::SetReplicas { .. } => self.make_each(1, stage).await?,
                 Change::AlterSettings { .. }
                 | Change::AddPartitions { .. }
@@ -58,7 +59,8 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// In order, because a schema follows those that it refers to. If one is refused, the levels are put back.
+    /// Applies registry changes in order, because a schema must be registered after the schemas that it references. If
+    /// a change is refused, the compatibility levels changed so far are restored.
     async fn change_registry(&self, changes: &[Listed<Change>]) -> Result<(), Error> {
         for (made, change) in changes.chunks(1).enumerate() {
             let mut causes = match self.make_each(1, change).await {
@@ -168,7 +170,8 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// With a new password, Chronik deletes the user's credential for a mechanism that no listener has.
+    /// Writes a user's first credential again if it is missing. When a password changes, Chronik deletes the user's
+    /// credential for a mechanism that no listener enables.
     async fn restore_credentials(&self, stage: &[Listed<Change>]) -> Result<(), Error> {
         let users = self.client.users().await?;
         for change in stage {
@@ -249,7 +252,7 @@ fn is_same_stage(left: &Change, right: &Change) -> bool {
     }
 }
 
-/// The new topics among the changes, in requests that a controller takes.
+/// Splits the new topics among the changes into batches that are small enough for one controller request.
 pub(super) fn topic_batches(changes: &[Listed<Change>]) -> Vec<Vec<NewTopic>> {
     let (mut batches, mut records) = (Vec::<Vec<_>>::new(), 0);
     for change in changes {

@@ -1,4 +1,4 @@
-//! Compares passwords. A broker never returns one, so the only test is a login.
+//! Compares passwords. A broker never returns a password, so the only way to test one is to log in with it.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +17,8 @@ impl Cluster<'_> {
         is_selected: &dyn Fn(&str) -> bool,
     ) -> Result<(), Error> {
         let disabled = RefCell::default();
-        // Only Chronik checks PLAIN against SCRAM credentials. It sends the password itself, so it is used only where the
-        // caller sends its own in that way.
+        // Only Chronik checks PLAIN against SCRAM credentials. PLAIN sends the password itself, so it is used only if
+        // the caller also logs in with PLAIN.
         let may_use_plain = state.is_chronik
             && matches!(
                 self.client.options().connection.security.sasl,
@@ -67,7 +67,8 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// `None` if the listener lacks the mechanism, which is then added to `disabled`.
+    /// Returns whether the login succeeds. Returns `None` if the listener does not enable the mechanism, which is then
+    /// added to `disabled`.
     async fn log_in(
         &self,
         login: Sasl,

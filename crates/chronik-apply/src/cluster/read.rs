@@ -1,4 +1,5 @@
-//! Reads the parts of a cluster that the files or an export need, so that the caller needs no other rights.
+//! Reads only the parts of a cluster that the files or an export need, so that the caller needs no rights on other
+//! parts.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +15,11 @@ use crate::export::Part;
 use crate::spec::Spec;
 use crate::state::{Overrides, State, TopicState};
 
-/// Keeps a response far below a node's memory budget.
+/// This batch size keeps a response far below a node's memory budget.
 const TOPICS_PER_REQUEST: usize = 250;
 
 impl Cluster<'_> {
-    /// Tries the passwords of the users that `tries_login` selects.
+    /// Reads the resources that `spec` lists, and tests the passwords of the users that `tries_login` selects.
     pub(super) async fn read_listed(
         &self,
         spec: &Spec,
@@ -96,7 +97,8 @@ impl Cluster<'_> {
         })
     }
 
-    /// With a spec, only its topics get their settings. `is_needed` selects among those that a topic inherits.
+    /// Reads the topics. With a spec, settings are read only for the topics that it lists. `is_needed` selects which
+    /// inherited settings are kept.
     async fn read_topics(
         &self,
         state: &mut State,
@@ -117,7 +119,7 @@ impl Cluster<'_> {
         let mut targets = BTreeMap::new();
         if is_in_doubt || spec.is_none() {
             targets = self.replicas_after_moves(state).await?;
-            // A move may have ended meanwhile.
+            // The topics are read again, because a move may have finished meanwhile.
             topics = self.client.all_topics().await?;
         }
         topics.retain(|name, topic| {
@@ -164,7 +166,8 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// A partition that moves lists its old and its new replicas together.
+    /// Returns the target replica count of each moving partition. The metadata does not show it, because it lists the
+    /// old and the new replicas together.
     async fn replicas_after_moves(
         &self,
         state: &mut State,
@@ -232,11 +235,13 @@ impl Cluster<'_> {
     }
 }
 
-/// Whether a topic would have another value on a cluster with default settings.
+/// Whether an inherited setting must be exported, because the topic would get another value on a cluster with default
+/// settings.
 fn needs_export(entry: &ConfigEntry, parts: &[Part]) -> bool {
     let is_configured = match entry.source {
         ConfigSource::Cluster => !parts.contains(&Part::Cluster),
-        // Kafka reports the value of `log.retention.hours` and its like as a default.
+        // Kafka reports the values of `log.retention.hours` and similar settings as defaults, even if they are
+        // configured.
         ConfigSource::Default => {
             ["retention.ms", "segment.ms", "segment.jitter.ms"].contains(&entry.name.as_str())
         }
@@ -255,7 +260,8 @@ fn overrides(entries: Vec<ConfigEntry>, source: ConfigSource) -> Overrides {
         .collect_btree()
 }
 
-/// An older Kafka lacks some APIs, or their needed versions.
+/// Turns an unsupported request into a note and an empty result. Older Kafka releases lack some APIs, or the API
+/// versions needed here.
 fn if_supported<T: Default>(
     result: Result<T, ClientError>,
     what: &str,

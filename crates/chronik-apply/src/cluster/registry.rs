@@ -1,4 +1,4 @@
-//! Reads subjects, and has the registry compare the files' schemas with them.
+//! Reads subjects, and asks the registry to compare the schemas in the files with them.
 
 use chronik_registry_client::{Definition, Deleted, Registry, RegistryError, Version};
 
@@ -61,7 +61,7 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// `state` has the subjects that this one refers to, if they are listed.
+    /// Reads one subject. `state` must already contain the subjects that this one references, if the files list them.
     async fn read_subject(
         &self,
         name: &str,
@@ -120,7 +120,7 @@ async fn compare(
     has_versions: bool,
 ) -> Result<SchemaState, RegistryError> {
     let definition = registry.number_references(name, definition).await?;
-    // A lookup falls back to other contexts.
+    // The subject's name is compared too, because a lookup falls back to other contexts.
     if has_versions
         && let Some(found) = registry
             .lookup(name, &definition, false, Deleted::Hidden)

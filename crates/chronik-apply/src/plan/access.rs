@@ -44,7 +44,7 @@ impl Plan {
             unlisted.into_iter().cloned().collect(),
         );
         self.check_additions(&added, state);
-        // `removed` is still in the order of `state.acls`.
+        // The binary search works because `removed` is still in the order of `state.acls`.
         let kept = state.acls.iter().filter(|acl| {
             removed
                 .binary_search_by(|(other, _)| other.cmp(acl))
@@ -67,8 +67,9 @@ impl Plan {
             self.risks
                 .extend(opening_risk(removed.iter().map(|(acl, _)| *acl), &after));
         }
-        // A DENY is in force for as long as an ALLOW that it limits. But the first ACL on the cluster can end open access
-        // to it, so the administrators' come before all others.
+        // DENYs are added before ALLOWs and removed after them, so that an ALLOW is never in force without the DENY
+        // that limits it. The administrators' ACLs are added first of all, because the first ACL on the cluster can end
+        // open access to it.
         added.sort_by_key(|(acl, _)| (!grants_administration(acl), acl.permission));
         removed.sort_by_key(|(acl, _)| acl.permission == Permission::Deny);
         self.changes.extend(
@@ -90,7 +91,8 @@ impl Plan {
         }
         for (acl, origin) in added {
             if let Some(cause) = acl.why_unmatchable() {
-                // A plugin of Kafka can supply principals of other types.
+                // An unknown principal type is only a note, because a Kafka plugin can supply principals of other
+                // types.
                 let findings = if acl.has_known_principal_type() {
                     &mut self.problems
                 } else {
@@ -142,7 +144,8 @@ impl Plan {
                     is_new || account.mechanisms.contains(mechanism)
                 }
             };
-            // A credential whose login has failed comes last, so that an interrupted run finds it again.
+            // A credential whose login failed is written last, so that the run after an interruption still detects the
+            // mismatch.
             let (last, first): (Vec<_>, Vec<_>) = ScramMechanism::ALL
                 .into_iter()
                 .filter(is_due)
@@ -183,7 +186,7 @@ impl Plan {
     }
 }
 
-/// The warning about resources that no ACL covers any more.
+/// Returns a warning about the resources that no ACL covers any more, if there are any.
 pub fn opening_risk<'a>(removed: impl Iterator<Item = &'a Acl>, after: &[&Acl]) -> Option<String> {
     let patterns: BTreeSet<_> = after
         .iter()

@@ -1,8 +1,8 @@
-//! Whether a change of ACLs could lock out its caller.
+//! Checks whether a change of ACLs could lock out the caller.
 //!
-//! The caller must keep the right to alter ACLs, with which it can undo any change of them, and the rights to read what the
-//! files list. Absent: the second check for a caller whose principal is unknown, or whose rights depend on its address
-//! or its groups.
+//! The caller must keep the right to alter ACLs, with which it can undo any ACL change, and the rights to read the
+//! resources that the files list. Absent: the check of the read rights for a caller whose principal is unknown, or
+//! whose rights depend on its address or its groups.
 
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
@@ -18,7 +18,7 @@ use crate::state::{Caller, State};
 
 pub(super) type Rules<'a> = Vec<(&'a Acl, &'a Origin)>;
 
-/// A change of ACLs by a caller that may be no super user.
+/// A change of ACLs by a caller that is not known to be a super user.
 pub(super) struct LockOut<'a> {
     pub(super) state: &'a State,
     pub(super) caller: &'a Caller,
@@ -49,12 +49,14 @@ impl LockOut<'_> {
         )))
     }
 
-    /// Assumes the worst of whatever is unknown: the caller's address, its principal, and the authorizer's settings.
+    /// Finds a change that could take away the caller's right to alter ACLs. It assumes the worst about anything
+    /// unknown: the caller's address, its principal, and the authorizer's settings.
     fn loss_of_administration(&self) -> Option<&Origin> {
         let own = self.caller.principal.as_ref().map(Principal::as_str);
         let wildcard = match &self.caller.principal {
             Some(own) => Some(allowing_wildcard(own)),
-            // A token may be that of a single sign-on.
+            // A caller with a token may have logged in through single sign-on, and then the ALLOWs of `User:*` do not
+            // apply to it.
             None => (!self.caller.may_have_groups).then_some(WILDCARD_PRINCIPAL),
         };
         let may_apply = |acl: &Acl| {

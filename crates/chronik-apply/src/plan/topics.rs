@@ -17,8 +17,8 @@ use crate::state::{Overrides, State, TopicState, is_operational};
 const POLICY: &str = "cleanup.policy";
 
 impl Plan {
-    /// A topic gets its own value before the cluster's default changes, and gives it up afterwards. So it never has a
-    /// retention that was not meant for it.
+    /// A topic's own value is set before the cluster's default changes, and is removed only after that change. So a
+    /// topic never has a retention that was not intended for it, even briefly.
     pub(super) fn topics_and_settings(&mut self, spec: &Spec, state: &State) {
         let of_cluster = spec
             .cluster
@@ -28,7 +28,7 @@ impl Plan {
         let changes_retention = affects_topics(&ConfigTarget::Cluster, &of_cluster);
         let awaits_default = |change: &ConfigChange| {
             let synonym = topic_config(change.name()).and_then(|row| row.broker_synonym);
-            // With the policy `delete`, the default retention begins to apply.
+            // A change to the policy `delete` waits too, because the default retention then begins to apply.
             match change {
                 ConfigChange::Set(name, value) => {
                     name == POLICY && value.contains("delete") && changes_retention
@@ -265,7 +265,8 @@ impl Plan {
             .iter()
             .filter(|(name, _)| !wanted.contains_key(*name) && !is_operational(name))
         {
-            // No export has a hidden value, and a cluster refuses to remove its min.insync.replicas.
+            // These are not removed: a hidden value is missing from every export, and a cluster refuses to remove its
+            // min.insync.replicas.
             if value.is_none() || (scope == Scope::Broker && name == MIN_ISR) {
                 self.notes
                     .push(format!("the cluster keeps {name}, which is not listed"));
@@ -277,7 +278,8 @@ impl Plan {
     }
 }
 
-/// A start removes only the settings that were taken out of the files.
+/// Drops the removals that this run may not make. A run at a node's start removes only the settings that were taken out
+/// of the files.
 fn permitted(
     spec: &Spec,
     target: &ConfigTarget,
@@ -305,7 +307,8 @@ fn alteration(
     })
 }
 
-/// A broker stores any name, because a plugin may read it. Returns why this one is a mistake.
+/// Returns why this name is a mistake in the cluster's settings, if it is one. The broker does not catch that: it
+/// stores any name, because a plugin may read it.
 fn misplaced(name: &str, state: &State) -> Option<String> {
     if broker_effect(name).is_some() {
         return None;
@@ -324,7 +327,8 @@ fn misplaced(name: &str, state: &State) -> Option<String> {
     }
 }
 
-/// Kafka describes a value as it has parsed it: `0.50` as `0.5`, `True` as `true`, and a list without spaces.
+/// Compares values by meaning, because Kafka reports a value as it has parsed it: `0.50` as `0.5`, `True` as `true`,
+/// and a list without spaces.
 fn is_same_value(left: &str, right: &str) -> bool {
     let (left, right) = (left.trim(), right.trim());
     if let (Ok(left), Ok(right)) = (left.parse::<i128>(), right.parse::<i128>()) {

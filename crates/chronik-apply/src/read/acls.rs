@@ -1,4 +1,4 @@
-//! A rule in `acls` or `grants`, which stands for every combination of its resources and operations.
+//! Reads a rule in `acls` or `grants`. A rule stands for every combination of its resources and operations.
 
 use chronik_controller::acl::{
     Acl, AclOperation, CLUSTER_NAME, PatternType, Permission, ResourceType, Role, WILDCARD,
@@ -20,7 +20,7 @@ pub(crate) const RESOURCES: [(&str, ResourceType); 6] = [
 pub(super) const PERMISSIONS: [(&str, Permission); 2] =
     [("allow", Permission::Allow), ("deny", Permission::Deny)];
 
-/// What a producer and what a consumer need on a resource, as in `kafka-acls.sh`.
+/// The operations that a producer and that a consumer need on a resource type, as in `kafka-acls.sh`.
 pub const fn client_operations(
     resource_type: ResourceType,
 ) -> (&'static [AclOperation], &'static [AclOperation]) {
@@ -60,7 +60,8 @@ impl Reader {
             .iter()
             .filter_map(|key| fields.get(key))
             .count();
-        // With any key but `host`, the resource was probably forgotten.
+        // A role covers all resources only if the rule has no other key than `host`. With any other key, the resource
+        // was probably forgotten.
         let covers_all = role.is_some()
             && rule.entries()?.len() == 1 + usize::from(fields.get("host").is_some());
         let revokes = PERMISSIONS
@@ -84,7 +85,7 @@ impl Reader {
                 (None, Some((_, name))) => vec![name],
                 (None, None) => continue,
             };
-            // Beside another resource, `prefixed` is meant for that one.
+            // If a rule names the cluster and another resource, `prefixed` applies only to the other resource.
             let is_prefixed = fields.is_true("prefixed")? && (!is_cluster || resource_count == 1);
             let pattern_type = if is_prefixed {
                 PatternType::Prefixed

@@ -1,4 +1,4 @@
-//! A subject in `schemas`.
+//! Reads a subject in `schemas`.
 
 use std::path::Path;
 

@@ -1,6 +1,6 @@
-//! Strimzi's `KafkaTopic` and `KafkaUser`. Every field that has no effect here is named.
+//! Reads Strimzi's `KafkaTopic` and `KafkaUser` resources. Every field that has no effect here is reported in a note.
 //!
-//! An unknown key in an ACL is an error, because the rule could allow more without it.
+//! An unknown key in an ACL is an error, because ignoring the key could make the rule allow more than intended.
 
 use chronik_client::ScramMechanism;
 use chronik_controller::QuotaKey;
@@ -13,7 +13,7 @@ use crate::spec::Account;
 use crate::yaml::{self, Fields, Node};
 
 const VERSIONS: [&str; 4] = ["v1", "v1beta2", "v1beta1", "v1alpha1"];
-/// With one of these annotations, Strimzi does not apply the resource either.
+/// A resource with one of these annotations is skipped, because Strimzi does not apply it either.
 const SUSPENSIONS: [(&str, &str); 2] = [
     ("strimzi.io/managed", "false"),
     ("strimzi.io/pause-reconciliation", "true"),
@@ -24,7 +24,8 @@ const SUSPENSIONS: [(&str, &str); 2] = [
 struct LeftOut(Vec<String>);
 
 impl LeftOut {
-    /// A misspelt key is an error: leaving it out would remove the settings or ACLs below it.
+    /// Reads the known keys and records the others as ignored. A misspelt key is an error, because ignoring it would
+    /// remove the settings or ACLs below it.
     fn fields<'a>(
         &mut self,
         node: &'a Node,

@@ -1,4 +1,4 @@
-//! The changes between a file and a cluster, and their order.
+//! Tests the changes that are planned between a file and a cluster, and their order.
 
 use chronik_client::ScramMechanism::{Sha256, Sha512};
 use chronik_client::Secret;
@@ -110,7 +110,7 @@ fn the_caller_is_never_locked_out() {
         "other: {acls: {cluster: true, allow: all}}",
         "'*': {acls: {cluster: true, allow: all}}",
     );
-    // Before, the file, the caller, whether access may be open, and whether the file is refused.
+    // Each case is: the ACLs before, the file, the caller, whether access may be open, and whether the file is refused.
     for (before, text, caller, is_open, is_refused) in [
         (me, "me: {}", Some("me"), false, true),
         (me, "me: {}", None, false, true),

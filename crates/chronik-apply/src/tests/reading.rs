@@ -1,4 +1,4 @@
-//! What the reader takes, and how it refuses.
+//! Tests which input the reader accepts, and its error messages.
 
 use expect_test::expect;
 

@@ -1,4 +1,4 @@
-//! Builds the tree from the events of `saphyr-parser`, within limits that also count what aliases repeat.
+//! Builds the tree from the events of `saphyr-parser`. The size and depth limits also count the expansion of aliases.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -12,11 +12,11 @@ use crate::spec::Origin;
 
 const DEPTH_MAX: usize = 32;
 const TREE_MIB_MAX: usize = 128;
-/// The parser holds up to 400 bytes for each of these while it looks for the end of what may be a key.
+/// The parser buffers up to 400 bytes for each of these characters while it scans ahead for the end of a possible key.
 const INDICATORS: &[u8] = b",:[{\"'&*!?";
 const INDICATORS_AHEAD_MAX: usize = 500_000;
 
-/// Ends early if the parser reads too far beyond its last event.
+/// The parser's input. It ends early if the parser reads too far ahead of its last event.
 struct Input<'a> {
     chars: Chars<'a>,
     ahead: &'a Cell<usize>,
@@ -34,7 +34,8 @@ impl Iterator for Input<'_> {
     }
 }
 
-/// Begins each document in JSON's style with `---`. No key can follow that, so the parser need not hold all of it.
+/// Inserts `---` before each JSON-style document. No key can follow that marker, so the parser does not need to buffer
+/// the whole document.
 fn with_markers(text: &str) -> String {
     let (mut marked, mut is_first) = (String::with_capacity(text.len() + 4), true);
     for line in text.split_inclusive('\n') {
@@ -50,7 +51,8 @@ fn with_markers(text: &str) -> String {
     marked
 }
 
-/// `size` has the bytes of the trees of all files so far, with their aliases expanded.
+/// Parses the documents of one file. `size` accumulates the bytes of the trees of all files so far, with their aliases
+/// expanded.
 pub(crate) fn documents(file: &str, text: &str, size: &mut usize) -> Result<Vec<Node>, String> {
     let (marked, ahead) = (with_markers(text), &Cell::new(0));
     let mut builder = Builder {
@@ -67,7 +69,7 @@ pub(crate) fn documents(file: &str, text: &str, size: &mut usize) -> Result<Vec<
         size,
     };
     builder.sequence(0).map_err(|error| {
-        // Text that was copied from a web page has them, and YAML does not take them for spaces.
+        // Text copied from a web page often has no-break spaces, which YAML does not treat as spaces.
         match text.lines().position(|line| line.contains('\u{a0}')) {
             Some(index) => format!("{error}; line {} has a no-break space", index + 1),
             None => error,
@@ -78,9 +80,9 @@ pub(crate) fn documents(file: &str, text: &str, size: &mut usize) -> Result<Vec<
 struct Builder<'a> {
     parser: Parser<'a, BufferedInput<Input<'a>>>,
     ahead: &'a Cell<usize>,
-    /// Of the last event.
+    /// The position of the last event.
     origin: Origin,
-    /// Each node with its size.
+    /// The anchored nodes by anchor id, each with its size.
     anchors: BTreeMap<usize, (Node, usize)>,
     size: &'a mut usize,
 }

@@ -1,4 +1,4 @@
-//! Writes YAML with one line for each setting and each item of a list, which suits a diff.
+//! Writes YAML with one line per setting and per list item, so that it diffs well.
 
 use serde_json::{Map, Value};
 
@@ -77,7 +77,7 @@ fn is_printable(c: char) -> bool {
     c == ' ' || c.is_ascii_graphic() || c.is_alphanumeric()
 }
 
-/// In quotes unless every YAML reader takes it as this text.
+/// Formats a string, in quotes unless every YAML reader would parse the unquoted form as the same string.
 fn scalar(text: &str) -> String {
     let is_word = text.starts_with(|c: char| c.is_ascii_alphabetic())
         && text

@@ -17,15 +17,15 @@ use super::{Call, Items, Outcome, respond};
 use crate::error::ApiError;
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(8);
-/// Leaves the deletion its part of the request's time.
+/// How long to wait for the upload. It is short enough to leave time for the deletion within the request's timeout.
 const UPLOAD_WAIT: Duration = Duration::from_secs(6);
 const NODE_WAIT: Duration = Duration::from_secs(1);
-/// A topic's name has at most 249 characters.
+/// Leaves space for the suffix `-restored`, because a topic's name has at most 249 characters.
 const RENAMED_STEM_MAX: usize = 240;
 
 pub(super) async fn status(call: &Call) -> Outcome {
     let client = &call.cluster.client;
-    // Not `describe_operations`, which fails without a controller: that is when the page is needed.
+    // `describe_operations` is not used, because it fails without a controller, which is when this page is needed.
     let operations = client
         .operations_at(&address_of(call.user.node_id()))
         .await?;
@@ -38,13 +38,13 @@ struct DeletedTopic<'a> {
     name: &'a str,
     id: String,
     partitions: i32,
-    /// `None` for a topic that the metadata has lost.
+    /// When the topic was deleted. `None` for a topic that was lost from the metadata.
     deleted_ms: Option<i64>,
     opted_out: bool,
     command: String,
 }
 
-/// The newest first.
+/// Lists the deleted topics that the backup can restore, the most recently deleted first.
 pub(super) async fn deleted_topics(call: &Call) -> Outcome {
     if !call.user.may(AclOperation::Describe, Resource::CLUSTER) {
         return Err(ApiError::cluster_denied());
@@ -86,9 +86,10 @@ pub(super) async fn restorable_topics(call: &Call) -> Result<Vec<CatalogTopic>, 
     })
 }
 
-/// A restore never overwrites a topic, so one whose name `is_taken` comes back beside it.
+/// Builds the command that restores `topic`. A restore never overwrites a topic, so if the name `is_taken`, the command
+/// restores under a new name.
 fn restore_command(topic: &CatalogTopic, is_unique: bool, is_taken: bool) -> String {
-    // The name is from the store and goes to a shell, where a leading hyphen would begin an option.
+    // The name comes from the store and is pasted into a shell, where a leading hyphen would begin an option.
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     let stem = topic.name.trim_start_matches('-').chars();
     let stem: String = stem
@@ -105,12 +106,13 @@ fn restore_command(topic: &CatalogTopic, is_unique: bool, is_taken: bool) -> Str
     }
 }
 
-/// Uploads the last records of the call's topic. `None` without a backup; the error says why it may lack some.
+/// Uploads the last records of the call's topic to the backup. Returns `None` if there is no backup. An error says why
+/// the backup may lack some records.
 pub(super) async fn upload_before_deletion(call: &Call) -> Option<Result<(), String>> {
     upload(call, std::slice::from_ref(&call.topic)).await
 }
 
-/// The same for any topics.
+/// Like [`upload_before_deletion`], for the topics in `names`.
 pub(super) async fn upload(call: &Call, names: &[String]) -> Option<Result<(), String>> {
     let client = &call.cluster.client;
     let uploaded = async {
@@ -123,7 +125,8 @@ pub(super) async fn upload(call: &Call, names: &[String]) -> Option<Result<(), S
     uploaded.unwrap_or_else(|_| Some(Err("a node does not respond".to_owned())))
 }
 
-/// So that the topic is soon listed as deleted. Otherwise the next round records that.
+/// Starts a backup round, so that the backup lists the topic as deleted soon. Otherwise the next regular round records
+/// the deletion.
 pub(super) async fn record_deletion(call: &Call) {
     let _ = timeout(NODE_WAIT, call.cluster.client.begin_backup_round()).await;
 }

@@ -1,6 +1,6 @@
-//! The responses that are put together from several parts. Later releases add keys, and remove none.
+//! The response bodies that are assembled from several parts. Later releases add keys and never remove any.
 //!
-//! Absent: a response that is one `json!` literal, which has its keys in one place already.
+//! Absent: responses that are a single `json!` literal, because their keys are already in one place.
 
 use std::ops::Range;
 
@@ -60,7 +60,7 @@ pub(super) struct NodeHistory {
     pub(super) intervals: usize,
 }
 
-/// What a scan, an export or a copy has read.
+/// The ranges and amounts that a scan, an export or a copy has read.
 #[derive(Serialize)]
 pub(super) struct Coverage<'a> {
     pub(super) complete: bool,

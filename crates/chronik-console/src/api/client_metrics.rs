@@ -1,4 +1,4 @@
-//! The metrics that clients push (KIP-714): the client instances, and the latest metrics of one.
+//! The metrics that clients push (KIP-714): the list of client instances, and the latest metrics of one instance.
 
 mod otlp;
 mod points;
@@ -29,7 +29,8 @@ pub(super) async fn list(call: &Call) -> Outcome {
     Ok(list)
 }
 
-/// The request names the node, because each node has its own owner for an instance id.
+/// Returns the latest metrics of one client instance. The request must name the node, because the same instance id can
+/// have a different owner on each node.
 pub(super) async fn describe(call: &Call) -> Outcome {
     let id: Uuid = (call.name()?.parse())
         .map_err(|_| ApiError::invalid("`name` is not a client instance id"))?;

@@ -18,7 +18,7 @@ pub(super) use self::share::configs as share_configs;
 use super::{Call, Outcome};
 use crate::cluster::{NODE_TIMEOUT, Position, Topics, Unavailable};
 
-/// All groups, or those that read the topic in the query.
+/// Lists all groups, or only the groups that consume the topic named in the query.
 pub(super) async fn list(call: &Call) -> Outcome {
     let mut unavailable = Unavailable::default();
     let groups = listed(call, &mut unavailable).await;
@@ -81,7 +81,7 @@ pub(super) async fn delete(call: &Call) -> Outcome {
     Ok(json!({}))
 }
 
-/// The groups of the nodes that respond, by name.
+/// Lists the groups of all nodes that respond, sorted by name.
 async fn listed(call: &Call, unavailable: &mut Unavailable) -> Vec<ListedGroup> {
     let nodes = call.cluster.nodes().into_iter();
     let lists = nodes.map(|node| (node, m::ListGroupsRequest::default()));
@@ -96,7 +96,7 @@ async fn listed(call: &Call, unavailable: &mut Unavailable) -> Vec<ListedGroup> 
     groups.into_values().collect()
 }
 
-/// The bounds of every partition of some topics.
+/// Fetches the start and end offset of every partition of `topics`.
 async fn log_bounds(
     call: &Call,
     topics: &Topics,
@@ -123,7 +123,8 @@ async fn log_bounds(
     bounds
 }
 
-/// Adds the bounds. An assignment may name topics that were deleted, or that the user may not describe.
+/// Adds the log bounds to each partition and drops the partitions that have none. An assignment may name topics that
+/// were deleted, or that the user may not describe.
 fn keep_existing(partitions: &mut Vec<Progress<'_>>, bounds: &BTreeMap<NamedPartition, LogBounds>) {
     lag::set_bounds(partitions, bounds);
     partitions.retain(|partition| partition.bounds.is_some());

@@ -14,7 +14,8 @@ use crate::node::Report;
 #[derive(Deserialize)]
 struct Intervals {
     interval_ms: u64,
-    /// The newest first: produced bytes, fetched bytes, produced records, and then the latency counts.
+    /// The intervals, newest first. Each holds produced bytes, fetched bytes, produced records, and then the latency
+    /// counts.
     items: Vec<Vec<u64>>,
 }
 
@@ -62,7 +63,7 @@ fn sum_traffic(
     }
 }
 
-/// Every node gets the request, because a former coordinator has the earlier samples.
+/// Returns the lag history of a group. All nodes are queried, because a former coordinator holds the earlier samples.
 pub(super) async fn group(call: &Call) -> Outcome {
     let (report, mut unavailable) = (Report::GroupHistory(call.name()?), Unavailable::default());
     let mut items = Vec::new();

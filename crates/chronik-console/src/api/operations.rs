@@ -1,6 +1,6 @@
 //! Drain, maintenance, rebalance and cancelling moves, each also as a dry run.
 //!
-//! Absent: checks of an operation. The controller refuses what is unsafe.
+//! Absent: safety checks of an operation. The controller refuses unsafe operations.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use super::{Call, Outcome, bodies, respond};
 use crate::cluster::describe_error;
 use crate::error::ApiError;
 
-/// The most moves, and the most partitions that cannot be placed, in a response; the counts cover all.
+/// A response lists at most this many moves, and this many partitions that cannot be placed. The counts include the
+/// unlisted ones.
 const LISTED_MAX: usize = 500;
 
 #[derive(Deserialize)]
@@ -48,7 +49,8 @@ impl Request {
     }
 }
 
-/// A refusal by the controller is part of the response, because the plan shows its cause.
+/// Returns the plan of a dry run. If the controller refuses the operation, the refusal is part of the response rather
+/// than an error, because the plan shows its cause.
 pub(super) async fn preview(call: &Call) -> Outcome {
     let (operation, client) = (
         call.body::<Request>()?.into_operation()?,
@@ -90,7 +92,8 @@ fn respond_with(plan: &Plan, maintenance: Option<bodies::Maintenance>) -> Outcom
     })
 }
 
-/// The controller's plan has only moves of data, so the leaderships are counted here.
+/// Counts the leaderships that a change of maintenance mode would move and keep. The controller's plan does not include
+/// them, because it has only data moves.
 fn maintenance_effect(
     node: NodeId,
     is_on: bool,

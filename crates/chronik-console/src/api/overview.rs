@@ -13,7 +13,7 @@ use crate::cluster::{Unavailable, describe_error};
 use crate::error::ApiError;
 use crate::node::Report;
 
-/// The most unhealthy partitions and moves in a response; the counts cover all.
+/// A response lists at most this many unhealthy partitions, and this many moves. The counts include the unlisted ones.
 const LISTED_MAX: usize = 500;
 
 pub(super) async fn session(call: &Call) -> Outcome {
@@ -41,7 +41,7 @@ pub(super) async fn session(call: &Call) -> Outcome {
 /// The cluster's health, as `chronik cluster status` computes it.
 async fn status(call: &Call) -> Result<Status, ApiError> {
     let mut overview = Overview::take(&call.cluster.client, &[], describe_error).await?;
-    // People and the suggested commands need the addresses that clients use.
+    // The page and its suggested commands must show the advertised addresses, which clients use.
     for (id, address) in call.user.advertised_addresses() {
         let node = overview.nodes.get_mut(&id);
         if let Some(registered) = node.and_then(|node| node.registered.as_mut()) {
@@ -57,7 +57,7 @@ pub(super) async fn cluster(call: &Call) -> Outcome {
     let unhealthy = status.health.partitions.len();
     let partition_causes = causes::of_partitions(&status.health.partitions);
     status.health.partitions.truncate(LISTED_MAX);
-    // As in the list of topics.
+    // The registry's topic is marked as internal, as it is in the topic list.
     if let Some(schemas) = status.overview.topics.get_mut(registry_topic::TOPIC) {
         schemas.internal = true;
     }
@@ -86,7 +86,7 @@ pub(super) async fn topic_traffic(call: &Call) -> Outcome {
     counters(call, Report::TopicTraffic(call.parameter("topic")?)).await
 }
 
-/// Each node's counters. They are not added up, because a node counts from zero again after a restart.
+/// Returns each node's counters. They are not summed, because a node's counters reset when it restarts.
 async fn counters(call: &Call, report: Report) -> Outcome {
     let mut unavailable = Unavailable::default();
     let reports = call.cluster.reports(report, &mut unavailable).await?;

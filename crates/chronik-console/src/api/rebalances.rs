@@ -1,13 +1,14 @@
-//! How often a group has rebalanced lately, from its coordinator's events.
+//! Counts a group's recent rebalances from its coordinator's events.
 
 use chronik_client::DescribedGroup;
 
 use super::Call;
 use chronik_types::REBALANCE_STARTED;
 
-/// Long enough for a consumer that keeps exceeding the default `max.poll.interval.ms` of 5 minutes.
+/// The period in which rebalances are counted. It is long enough to reveal a consumer that keeps exceeding the default
+/// `max.poll.interval.ms` of 5 minutes.
 const RECENT_MS: i64 = 15 * 60 * 1000;
-/// A list of groups has no more starts of each group.
+/// The count stops here, because the group list includes at most this many rebalance starts per group.
 const COUNTED_MAX: usize = 10;
 
 pub(super) fn recent(call: &Call, group: &DescribedGroup) -> usize {
@@ -16,7 +17,7 @@ pub(super) fn recent(call: &Call, group: &DescribedGroup) -> usize {
     count_recent(call.clock.wall().as_millis(), events)
 }
 
-/// The number of recent rebalances among events, each a time in milliseconds and a text.
+/// Counts the recent rebalance starts among `events`, which are pairs of a time in milliseconds and a text.
 fn count_recent<'a>(now_ms: i64, events: impl Iterator<Item = (i64, &'a str)>) -> usize {
     let is_recent = |at_ms: i64| now_ms.saturating_sub(at_ms) <= RECENT_MS;
     let starts =

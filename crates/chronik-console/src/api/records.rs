@@ -33,25 +33,27 @@ use crate::error::ApiError;
 #[serde(deny_unknown_fields, default)]
 struct Scan {
     direction: Direction,
-    /// `None` is all partitions, whole.
+    /// The offset ranges to scan. `None` scans all partitions completely.
     ranges: Option<Vec<Range>>,
-    /// Each range begins no earlier than its first record at or after this time.
+    /// Each range begins no earlier than the partition's first record at or after this time.
     time_ms: Option<i64>,
     limit: Option<usize>,
-    /// The offsets of each partition in the first round, so that a long scan does not begin small again.
+    /// How many offsets of each partition the first round reads. It lets a continued scan skip the small initial
+    /// windows.
     window: Option<u32>,
     search: String,
     search_in: SearchIn,
     filter: String,
-    /// What the filter's relative times count from, so that all pages of a scan agree.
+    /// The reference time for relative times in the filter. It is passed along so that all pages of a scan use the same
+    /// one.
     now_ms: Option<i64>,
     columns: String,
     key_format: Encoding,
     value_format: Encoding,
     read_committed: bool,
-    /// Whether keys, values and headers are returned whole.
+    /// Whether keys, values and headers are returned in full instead of truncated.
     full: bool,
-    /// A small budget, for a live tail.
+    /// Whether to use the small time and byte budget of a live tail.
     quick: bool,
 }
 
@@ -60,7 +62,7 @@ struct Scan {
 struct Range {
     partition: i32,
     start: Option<i64>,
-    /// Exclusive.
+    /// The exclusive end offset.
     end: Option<i64>,
 }
 
@@ -84,7 +86,7 @@ pub(super) async fn scan(call: &Call) -> Outcome {
     })
 }
 
-/// The requested ranges within the partitions' bounds, and the number of the topic's partitions.
+/// Returns a lane for each requested range, clamped to the partition's bounds, and the topic's partition count.
 async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiError> {
     let (name, cluster) = (&call.topic, &call.cluster);
     let mut topic = cluster.client.topic(name, IfMissing::Fail).await?;
@@ -110,7 +112,7 @@ async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiErr
         .client
         .offsets_of_all(&topics, Position::Start, unavailable)
         .await;
-    // Before the ends, so that it is never beyond them.
+    // The last stable offsets are read before the end offsets, so that they never exceed the end offsets.
     let stable = cluster
         .client
         .offsets_of_all(&topics, Position::LastStable, unavailable)

@@ -1,4 +1,4 @@
-//! Which of the console's actions the user may take, so that the pages can disable the others.
+//! Reports which of the console's actions the user may take, so that the pages can disable the forbidden ones.
 //!
 //! Absent: enforcement. Each node checks the request itself.
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Call, Outcome};
 use crate::registry::Right;
 
-/// For each action, null or the reason why it would be refused.
+/// Maps each action to `null` if it is allowed, or else to the reason why it would be refused.
 pub(super) async fn list(call: &Call) -> Outcome {
     use AclOperation::{Alter, AlterConfigs, Create, Delete, Read, Write};
     let may = |operation, resource: Resource<'_>| call.user.may(operation, resource);

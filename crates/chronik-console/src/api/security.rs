@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{Call, Outcome};
 use crate::error::ApiError;
 
-/// Kafka's default.
+/// Kafka's default number of SCRAM iterations.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("it is not zero");
 
 pub(super) async fn users(call: &Call) -> Outcome {
@@ -60,7 +60,7 @@ pub(super) async fn delete_user(call: &Call) -> Outcome {
     };
     for mechanism in credentials.into_keys() {
         match client.delete_credential(&name, mechanism).await {
-            // The credential of a disabled mechanism goes with the other one.
+            // Deleting one credential also deletes the credential of a disabled mechanism, so it may be gone already.
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => {}
             deleted => deleted?,
         }

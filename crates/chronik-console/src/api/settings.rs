@@ -1,4 +1,4 @@
-//! The settings of a topic, a node and the cluster: their values, what a change would delete, and changes.
+//! Lists and changes the settings of a topic, a node or the cluster, and previews which records a change would delete.
 
 mod described;
 
@@ -39,7 +39,7 @@ struct Setting {
     sensitive: bool,
     description: Option<String>,
     default: Option<String>,
-    /// The value after a reset.
+    /// The value that applies if the setting is reset.
     inherited: Option<String>,
     no_effect: Option<String>,
 }
@@ -52,7 +52,7 @@ pub(super) fn config_changes(changes: &Changes) -> Vec<ConfigChange> {
     changes.iter().map(change).collect()
 }
 
-/// The node of the query, or else the cluster.
+/// The node named in the query, or the cluster if the query names none.
 fn node_target(call: &Call) -> Result<ConfigTarget, ApiError> {
     let node = call.number("node")?.map(NodeId::new);
     Ok(node.map_or(ConfigTarget::Cluster, ConfigTarget::Broker))
@@ -66,7 +66,7 @@ pub(super) async fn of_nodes(call: &Call) -> Outcome {
     list(call, &node_target(call)?).await
 }
 
-/// The target's own values come first, and defaults last.
+/// Lists the settings of `target`. Values set on the target itself come first, and defaults last.
 async fn list(call: &Call, target: &ConfigTarget) -> Outcome {
     let (scope, own) = match target {
         ConfigTarget::Topic(_) | ConfigTarget::Group(_) | ConfigTarget::ClientMetrics(_) => {
@@ -106,7 +106,7 @@ pub(super) async fn alter_for_nodes(call: &Call) -> Outcome {
     alter(call, &node_target(call)?, &changes).await
 }
 
-/// The backup first gets the records that the changes may delete.
+/// Applies the changes. Records that the changes may delete are uploaded to the backup first.
 pub(super) async fn alter(call: &Call, target: &ConfigTarget, changes: &[ConfigChange]) -> Outcome {
     let (client, mut upload) = (&call.cluster.client, None);
     if affects_topics(target, changes) {
@@ -168,7 +168,7 @@ async fn preview(call: &Call, target: &ConfigTarget) -> Outcome {
     respond(preview)
 }
 
-/// The topics that have the settings of `target`, as far as the user may see them.
+/// The topics that the settings of `target` apply to, limited to topics whose settings the user may see.
 async fn affected_topics(call: &Call, target: &ConfigTarget) -> Result<Topics, ApiError> {
     if let ConfigTarget::Topic(name) = target {
         return Ok(call.cluster.topics(&[name.clone()].into()).await?);
@@ -178,7 +178,7 @@ async fn affected_topics(call: &Call, target: &ConfigTarget) -> Result<Topics, A
     Ok(topics)
 }
 
-/// The value that the changes give the restore window.
+/// The new value of the restore window, or `None` if the changes do not affect it.
 async fn new_window(
     call: &Call,
     target: &ConfigTarget,
@@ -199,7 +199,7 @@ async fn new_window(
 }
 
 async fn window_warning(call: &Call, millis: &str) -> Result<Option<String>, ApiError> {
-    // -1 keeps everything.
+    // -1 does not parse as a duration. It keeps everything, so it needs no warning.
     let Ok(asked) = millis.trim().parse().map(Duration::from_millis) else {
         return Ok(None);
     };

@@ -1,4 +1,4 @@
-//! The routes of a login through the identity provider. They need no user.
+//! The routes for logging in through the identity provider. They need no logged-in user.
 
 use axum::http::request::Parts;
 use axum::http::{Uri, header};
@@ -17,7 +17,8 @@ pub(super) enum Step {
 
 #[derive(Deserialize)]
 struct Begin {
-    /// The page that keeps the secret. At another address than the callback's, the login could not finish.
+    /// The URL of the page that stores the login secret. The login cannot finish unless the callback has the same
+    /// address.
     return_to: String,
     #[serde(default)]
     prompt: bool,
@@ -49,7 +50,7 @@ impl Step {
     }
 }
 
-/// The URL of the page, with a final slash. `own` is `chronik.oidc.console.url`.
+/// Validates `page` and returns its URL with a trailing slash. `own` is the value of `chronik.oidc.console.url`.
 fn console_url(head: &Parts, own: &str, page: &str) -> Result<String, ApiError> {
     let url = format!(
         "{}/",

@@ -22,7 +22,7 @@ use crate::error::ApiError;
 use crate::registry::{Right, topic_of};
 
 const PAGE: usize = 50;
-/// The latest versions of a page are read this many at once, and within this time.
+/// The latest versions of a page's subjects are fetched with this concurrency, and all within this timeout.
 const LOOKUPS_AT_ONCE: usize = 8;
 const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -53,11 +53,11 @@ pub(super) async fn list(call: &Call) -> Outcome {
         names
     });
     let names = names.await;
-    // A page beyond the end, after deletions, becomes the last one.
+    // After deletions the requested page may be beyond the end. The last page is returned instead.
     let offset = offset.min(names.len().saturating_sub(1) / PAGE * PAGE);
     let page = &names[offset..names.len().min(offset + PAGE)];
     let mut latest = BTreeMap::new();
-    // The names are listed even if the versions are late.
+    // The subjects are listed even if their versions do not arrive in time.
     let _ = timeout(LOOKUPS_TIMEOUT, read_latest(&registry, page, &mut latest)).await;
     let items = page.iter().map(|name| {
         let latest = latest.get(name);
@@ -66,12 +66,14 @@ pub(super) async fn list(call: &Call) -> Outcome {
     Ok(json!({ "items": items.collect::<Value>(), "offset": offset, "total": names.len() }))
 }
 
-/// `T-key`, `T-value` and `T-RECORD`. With a further hyphen, the subject belongs to a longer topic name.
+/// Whether the subject is `T-key`, `T-value` or `T-RECORD`, where `prefix` is `T-`. A subject with another hyphen
+/// belongs to a topic with a longer name.
 fn is_named_after(prefix: &str, subject: &str) -> bool {
     (subject.strip_prefix(prefix)).is_some_and(|rest| !rest.contains('-'))
 }
 
-/// Null for a subject without a live version, and no entry after another failure.
+/// Fills `latest` with a summary of each subject's latest version. A subject without a live version gets `null`, and
+/// one whose lookup fails otherwise gets no entry.
 async fn read_latest(registry: &Registry, names: &[String], latest: &mut BTreeMap<String, Value>) {
     for names in names.chunks(LOOKUPS_AT_ONCE) {
         let mut pending = JoinSet::new();

@@ -89,7 +89,7 @@ pub(super) async fn describe(call: &Call) -> Outcome {
         .client
         .offsets_of_all(&topics, Position::Start, &mut unavailable)
         .await;
-    // Before the ends, so that it is never beyond them.
+    // The last stable offsets are read before the end offsets, so that they never exceed the end offsets.
     let stable = cluster
         .client
         .offsets_of_all(&topics, Position::LastStable, &mut unavailable)
@@ -202,7 +202,7 @@ pub(super) async fn alter(call: &Call) -> Outcome {
             )
             .await;
         }
-        // The two are separate Kafka requests, so half of the change could fail.
+        // Partitions and configs are separate Kafka requests, so a combined change could be applied only in part.
         _ => return Err(ApiError::invalid("give either `partitions` or `configs`")),
     }
     Ok(json!({ "backup_warning": null }))
@@ -234,7 +234,7 @@ pub(super) async fn delete(call: &Call) -> Outcome {
     Ok(json!({ "backup_warning": upload.and_then(Result::err) }))
 }
 
-/// The sizes of the replicas of some topics or of all; none without Describe on the cluster.
+/// The replica sizes of `topics`, or of all topics for `None`. Empty if the user lacks Describe on the cluster.
 pub(super) async fn sizes(
     call: &Call,
     topics: Option<Vec<DescribableLogDirTopic>>,

@@ -1,4 +1,4 @@
-//! Causes that only the nodes know: lagging followers, open transactions, denials, clients and events.
+//! Diagnostics that only the nodes have: lagging followers, open transactions, denials, clients and events.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::{Call, Outcome};
 use crate::cluster::Unavailable;
 use crate::node::Report;
 
-/// The most transactions in a response, the oldest first.
+/// The maximum number of transactions in a response. The oldest are listed first.
 const TRANSACTIONS_MAX: usize = 1000;
 
 pub(super) async fn replicas(call: &Call) -> Outcome {
@@ -78,7 +78,7 @@ async fn gather(call: &Call, report: Report) -> Outcome {
     Ok(merge(reports, &unavailable))
 }
 
-/// The items of all nodes' reports, each with its node.
+/// Merges the items of all nodes' reports, and adds the node id to each item.
 pub(super) fn merge(reports: BTreeMap<NodeId, Value>, unavailable: &Unavailable) -> Value {
     let (mut items, mut left_out) = (Vec::new(), 0_u64);
     for (node, mut report) in reports {

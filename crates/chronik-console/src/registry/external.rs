@@ -41,7 +41,7 @@ impl Transport for External {
     }
 }
 
-/// Blocks on the file system.
+/// Reads the password file and the trust store, and builds the transport. It blocks on file I/O.
 fn prepare(settings: ExternalRegistry) -> Result<HttpTransport, String> {
     let password = settings.password_file.as_deref().map(read_password);
     let password = (password.transpose())

@@ -1,8 +1,8 @@
-//! Applies the built-in registry's access rules to an external one, where all users share a login.
+//! Applies the built-in registry's access rules to an external registry, which all users reach through one shared
+//! login.
 //!
-//! Keeps: a request that is not listed here is refused, and a schema is returned only if the user may read
-//! a subject that has it. Absent: filtering lists of names, because that would break their paging; the
-//! handlers do it.
+//! Keeps: a request that is not listed here is refused, and a schema is returned only if the user may read a subject
+//! that has it. Absent: filtering of name lists, because that would break their paging; the handlers filter them.
 
 use chronik_io::task::BoxFuture;
 use chronik_registry_client::{Request, Response, Transport, escape};
@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::Right;
 
-/// The contexts in which a GUID is searched.
+/// The maximum number of contexts in which a GUID is searched.
 const CONTEXTS_MAX: usize = 8;
 
 /// Whether the user has a right on a subject.
@@ -71,7 +71,7 @@ impl Transport for Guarded {
                 return Ok(denial(right, &subject));
             }
             let response = self.registry.send(request).await?;
-            // The subject can be an alias of another one.
+            // The subject in the response is checked too, because the requested subject can be an alias of another one.
             Ok(match serde_json::from_slice::<Named>(&response.body) {
                 Ok(named) if !self.may(Right::Read, &named.subject) => {
                     denial(Right::Read, &named.subject)
@@ -121,7 +121,7 @@ impl Guarded {
         Ok(refusal)
     }
 
-    /// `None` if the user may read one of the subjects that have the id.
+    /// Returns the error response for a schema id, or `None` if the user may read one of the subjects that have the id.
     async fn refusal_of_id(&self, path: &str, query: &str) -> Result<Option<Response>, String> {
         let holders = self
             .get(format!("{path}/versions?deleted=true&{query}"))
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
     use crate::registry::topic_of;
 
-    /// Like older registries, it does not name the subject of an id.
+    /// A transport with fixed responses. Like older registries, it does not report the subject of an id.
     struct Canned;
 
     impl Transport for Canned {

@@ -1,16 +1,16 @@
-//! Why a group lags at this moment. These need no history, so they work with any Kafka cluster.
+//! The reasons why a group lags at this moment. The checks need no history, so they work with any Kafka cluster.
 
 use crate::code::{self, Code};
 use crate::text::{and_others, plain};
 use crate::{Finding, Subject};
 
-/// A group as DescribeGroups has it.
+/// A group as DescribeGroups reports it.
 pub struct Described<'a> {
     pub name: &'a str,
     pub state: &'a str,
     pub protocol_type: &'a str,
     pub has_members: bool,
-    /// The reason of its latest rebalance.
+    /// The reason for the group's latest rebalance.
     pub last_rebalance: Option<&'a str>,
     pub rows: Vec<Row<'a>>,
 }
@@ -29,7 +29,8 @@ pub struct Row<'a> {
 }
 
 impl Row<'_> {
-    /// The last committed record may be followed by its marker.
+    /// Whether the group has read up to an open transaction. The committed offset may be one short, because a
+    /// transaction marker may follow the last record read.
     fn is_held(&self) -> bool {
         self.stable < self.end
             && self
@@ -43,7 +44,7 @@ impl Row<'_> {
 type Check<'a> = (&'a Code, &'a str, &'a dyn Fn(&Row<'_>) -> bool);
 
 impl Described<'_> {
-    /// The most fundamental comes first.
+    /// Returns the causes of the lag, the most fundamental first.
     pub fn causes(&self) -> Vec<Finding> {
         let finding = |code, text| Finding::new(code, Subject::Group(self.name.to_owned()), text);
         let assigns = self.state == "Stable"

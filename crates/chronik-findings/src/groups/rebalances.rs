@@ -1,4 +1,4 @@
-//! Tells a rebalance loop from a deployment, by the coordinator's events.
+//! Distinguishes a rebalance loop from a deployment, using the coordinator's events.
 //!
 //! In a deployment each member is replaced once. In a loop, a member that has just joined leaves, and so does its successor.
 
@@ -10,14 +10,15 @@ use super::GroupSample;
 use crate::text::{argument, plain, span};
 use crate::{Finding, Now, Subject, code};
 
-/// In rounds: six times the default `max.poll.interval.ms`, so that three whole stays are always in view.
+/// The period that is examined, in rounds. It is six times the default `max.poll.interval.ms`, so that it always covers
+/// three complete memberships.
 pub(super) const WINDOW: i64 = 60;
-/// A deployment that is rolled back has two.
+/// This many successive memberships make a loop. A deployment that is rolled back has only two.
 const SUCCESSIONS: usize = 3;
-/// Rebalances in this many different rounds, with no member joining, are a loop too.
+/// Rebalances in this many different rounds also count as a loop, if no member joined meanwhile.
 const RESTLESS_ROUNDS: usize = 8;
 
-/// A member that has joined and left.
+/// The membership of a member that has joined and left again.
 struct Stay<'a> {
     joined_ms: i64,
     left_ms: i64,
@@ -25,13 +26,13 @@ struct Stay<'a> {
     how: &'a str,
 }
 
-/// The start of that member's later events, and its client.
+/// Parses a join event. Returns the prefix with which that member's later events begin, and its client.
 fn joined(event: &str) -> Option<(&str, &str)> {
     let (member, client) = event.strip_suffix(") joined")?.split_once("(client ")?;
     member.starts_with("member ").then_some((member, client))
 }
 
-/// A client's own words may name topics that the reader may not describe.
+/// Strips the reason that the client supplied, because it may name topics that the reader may not describe.
 fn without_client_reason(event: &str) -> String {
     plain(
         event
@@ -47,7 +48,7 @@ fn is_departure(how: &str) -> bool {
         .any(|words| how.starts_with(words))
 }
 
-/// The longest chain of stays of which each began after the one before had ended.
+/// The longest chain of memberships in which each one began after the previous one had ended.
 fn successions(events: &[(i64, String)]) -> Vec<Stay<'_>> {
     let (mut present, mut stays) = (Vec::new(), Vec::new());
     for (at_ms, event) in events {
@@ -140,7 +141,8 @@ pub(super) fn judge(now: Now, group: &GroupSample, caught_up_ms: i64) -> Option<
         span(last.left_ms - last.joined_ms),
         without_client_reason(last.how)
     );
-    // A job that runs every minute, or consumers that an autoscaler adds and removes.
+    // A group that keeps up is probably a job that runs every minute, or has consumers that an autoscaler adds and
+    // removes.
     let keeps_up = caught_up_ms > first.joined_ms.min(now.ms - now.rounds(6));
     Some(
         finding(cause, advice)

@@ -10,7 +10,7 @@ use crate::{Finding, Now, Subject};
 
 /// The client id of Kafka's console consumer.
 const CONSOLE: &str = "console-consumer";
-/// That of `chronik consume`.
+/// The client id of `chronik consume`.
 const COMMAND: &str = "chronik";
 
 /// A partition that the group reads, and whose leader has responded.
@@ -40,7 +40,7 @@ struct Case<'a> {
     group: &'a GroupSample,
     track: &'a Track,
     rows: Vec<Row<'a>>,
-    /// The group's name in a command.
+    /// The group's name as an argument of a shell command.
     id: String,
 }
 
@@ -56,7 +56,7 @@ pub(super) fn judge(now: Now, group: &GroupSample, track: &mut Track) -> Vec<Fin
         .filter(|_| halted.is_none() && !is_loop_at_fault);
     let lost = case.lost();
     let at_risk = case.at_risk().filter(|_| lost.is_none());
-    // A new coordinator knows the last member only from what the earlier one had found.
+    // A new coordinator knows the group's last member only from the findings of the earlier coordinator.
     let was_console = |it: &Finding| {
         it.is(code::GROUP_STOPPED) && it.cause.contains(&format!("client {CONSOLE} at"))
     };
@@ -100,7 +100,7 @@ pub(super) fn judge(now: Now, group: &GroupSample, track: &mut Track) -> Vec<Fin
     crate::combine(found)
 }
 
-/// For a group that has disappeared.
+/// For a group that has disappeared, returns a finding if the cause was the expiry of its offsets.
 pub(super) fn expired(now: Now, group: &str, track: &Track) -> Option<Finding> {
     let warning = track
         .findings
@@ -146,7 +146,8 @@ impl Member {
 
 impl<'a> Case<'a> {
     fn new(now: Now, group: &'a GroupSample, track: &'a Track) -> Self {
-        // Consumers that store their offsets elsewhere cannot be judged.
+        // Topics without committed offsets are skipped, because consumers that store their offsets elsewhere cannot be
+        // evaluated.
         let topics = group
             .topics
             .iter()
@@ -186,7 +187,7 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// The rows that have a weight, the heaviest first.
+    /// The rows with a positive weight, in descending order of weight. `None` if there are no such rows.
     fn heaviest(&self, weight: impl Fn(&Row<'_>) -> Option<i64>) -> Option<Vec<&Row<'a>>> {
         let mut rows: Vec<_> = self
             .rows
@@ -240,7 +241,8 @@ impl<'a> Case<'a> {
                 .is_within(AFTERMATH, row.track.lost_ms)
                 .then_some(row.track.lost)
         })?;
-        // What was deleted before a restart is not counted, but may still lie ahead of the group.
+        // Records that were deleted before a restart are not in the loss count, but the group's offset may still be
+        // below them.
         let ahead = |row: &Row<'_>| {
             if self.track.had_lost {
                 row.log.start - row.track.offset
@@ -352,7 +354,8 @@ impl<'a> Case<'a> {
         )
     }
 
-    /// The partitions whose records have waited for too long, counted from `from_ms` at the earliest.
+    /// The partitions whose records have waited at least `timeout_ms` for a commit, counted from `from_ms` at the
+    /// earliest, and when the wait began.
     fn waiting(
         &self,
         from_ms: i64,
@@ -369,14 +372,16 @@ impl<'a> Case<'a> {
 
     fn stopped(&self) -> Option<Finding> {
         let (empty_since, run) = (self.track.empty_since_ms?, &self.track.run);
-        // Consumers that assign partitions themselves commit without being members.
+        // A group that never had a member may use manual partition assignment, which commits without membership, so it
+        // gets the longer commit timeout.
         let patience = if run.member.is_some() {
             self.now.rounds(8)
         } else {
             self.track.patience_ms(self.now)
         };
         let Some((rows, since)) = self.waiting(empty_since, patience, |_| true) else {
-            // Neither one reset of its offsets nor the deletion of its records has started it.
+            // An earlier warning is kept, because neither a single offset reset nor the deletion of the unread records
+            // means that the group runs again.
             let earlier = self
                 .track
                 .findings
@@ -409,7 +414,7 @@ impl<'a> Case<'a> {
 
     fn stuck(&self, is_loop_at_fault: bool) -> Option<Finding> {
         let (track, patience) = (self.track, self.track.patience_ms(self.now));
-        // A group that works through a backlog may read one partition after the other.
+        // A group that works through a backlog may read one partition after the other, so it does not count as stuck.
         let is_catching_up = track.is_catching_up();
         if track.empty_since_ms.is_some() || (is_catching_up && !self.was_found(code::GROUP_STUCK))
         {
@@ -476,7 +481,7 @@ impl<'a> Case<'a> {
             .as_ref()
             .filter(|it| it.rounds >= 10 && it.rounds_with_commits >= 3)?;
         let rate = growth.produced / growth.rounds;
-        // The lag of a group that keeps up varies with the time of its commits.
+        // Small growth is ignored, because even the lag of a group that keeps up varies with the timing of its commits.
         let rows = self
             .heaviest(|row| Some(row.lag()))
             .filter(|_| growth.produced - growth.consumed > 2 * rate.max(1))?;
@@ -501,7 +506,8 @@ impl<'a> Case<'a> {
             .topics
             .iter()
             .filter_map(|(name, topic)| Some((name, topic.unassigned_since_ms?)));
-        // A consumer may learn of a new topic only after `metadata.max.age.ms`, 5 minutes.
+        // The finding is delayed, because a consumer may learn of a new topic only after `metadata.max.age.ms`, which
+        // is 5 minutes.
         let (topic, since) = topics.find(|(_, since)| !self.now.is_within(12, *since))?;
         let members: BTreeSet<_> = self.group.members.iter().map(Member::describe).collect();
         let predicate = format!(

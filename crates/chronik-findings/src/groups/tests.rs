@@ -1,4 +1,4 @@
-//! One group on one partition, in rounds of 30 s.
+//! Simulates one group that reads one partition, in rounds of 30 s.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -15,7 +15,7 @@ struct World {
     judge: Judge,
     now_ms: i64,
     log: LogFacts,
-    /// The time and the end of each round's segment.
+    /// The time and the end offset of each round's segment.
     segments: VecDeque<(i64, i64)>,
     retention_ms: i64,
     committed: i64,
@@ -25,7 +25,7 @@ struct World {
     joins: u32,
     events: Vec<(i64, String)>,
     open: Vec<Finding>,
-    /// Every code that has been a warning.
+    /// Every code that has been reported as a warning so far.
     warned: BTreeSet<String>,
 }
 
@@ -111,7 +111,7 @@ impl World {
             }];
             self.committed = log.start;
         }
-        // A commit trails by some seconds, and never passes a final marker.
+        // A commit lags some seconds behind the log, and never passes a final transaction marker.
         self.committed = (self.committed + read)
             .min(log.stable - written / 10 - i64::from(log.has_markers))
             .max(self.committed);

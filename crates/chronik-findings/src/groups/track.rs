@@ -1,4 +1,4 @@
-//! What the samples of one group add up to.
+//! The history of one group, accumulated from its samples.
 
 use std::collections::BTreeMap;
 
@@ -7,45 +7,46 @@ use chronik_types::Uuid;
 use super::{GroupSample, LogFacts, Member, PartitionSample};
 use crate::{Finding, Now, Severity, code};
 
-/// A group that has kept up for this many rounds waits for records, unlike a job that exits when it has read all.
+/// A group that has kept up for this many rounds counts as a service that waits for records, rather than a batch job
+/// that exits when it has read everything.
 const SERVICE_ROUNDS: u32 = 4;
-/// After a longer pause, a group may be a job.
+/// After a pause of more rounds than this, a group may be a batch job rather than a restarted service.
 const RESTART_ROUNDS: i64 = 120;
-/// No job runs for longer.
+/// A group that runs for more rounds than this counts as a service, because no batch job runs that long.
 const JOB_ROUNDS_MAX: i64 = 1440;
 /// A lag that reaches no new peak in this many rounds has stopped growing.
 const PEAK_ROUNDS: i64 = 10;
-/// A group has left a topic if it has gone on committing others for this many rounds.
+/// A group no longer reads a topic if it has committed only to other topics for this many rounds.
 const LEFT_ROUNDS: i64 = 2880;
 
 #[derive(Debug, Default)]
 pub(super) struct Track {
     pub(super) findings: Vec<Finding>,
     pub(super) inherited: Vec<Finding>,
-    /// Whether a console consumer has left it.
+    /// Whether the group is empty and its last member was a console consumer.
     pub(super) is_abandoned: bool,
-    /// Whether an earlier coordinator had found a loss.
+    /// Whether an earlier coordinator had reported lost records.
     pub(super) had_lost: bool,
     pub(super) first_ms: i64,
     pub(super) sampled_ms: i64,
     pub(super) topics: BTreeMap<String, TopicTrack>,
     pub(super) expires_ms: Option<i64>,
-    /// The current or last time with members.
+    /// The current or the most recent period in which the group had members.
     pub(super) run: Run,
     pub(super) empty_since_ms: Option<i64>,
-    /// When it had last read all that the sample before had.
+    /// The last time at which the group had read all records that existed at the previous sample.
     pub(super) caught_up_ms: i64,
-    /// When its lag last shrank, or it started or was reset.
+    /// The last time at which the group's lag shrank, or the group started or was reset.
     pub(super) gained_ms: i64,
     pub(super) lag: i64,
-    /// A bit for each of the last rounds, set if its lag shrank.
+    /// One bit for each of the last rounds, set if the lag shrank in that round.
     gains: u8,
     pub(super) growth: Option<Growth>,
-    /// The records per round with which it has kept up.
+    /// The average number of records per round while the group kept up.
     pub(super) usual_rate: Option<i64>,
-    /// The longest waits of records for a commit, in the last two rounds that ended one.
+    /// The longest time that records waited for a commit, in each of the last two rounds in which such a wait ended.
     waits_ms: [i64; 2],
-    /// The last two times at which its offsets advanced while it had no members, the latest first.
+    /// The last two times at which the group's offsets advanced while it had no members, the latest first.
     pub(super) advanced_ms: [i64; 2],
     /// Whether a member has been assigned a partition with records.
     has_had_records: bool,
@@ -56,13 +57,13 @@ pub(super) struct Track {
 pub(super) struct Run {
     pub(super) member: Option<Member>,
     pub(super) started_ms: i64,
-    /// For how long the group had been idle before.
+    /// How long the group had been idle before this run.
     pub(super) pause_ms: i64,
     pub(super) is_service: bool,
     kept_up: u32,
 }
 
-/// A time in which the lag has kept growing.
+/// A period in which the lag has kept growing.
 #[derive(Debug, Default)]
 pub(super) struct Growth {
     pub(super) since_ms: i64,
@@ -79,23 +80,23 @@ pub(super) struct TopicTrack {
     id: Uuid,
     pub(super) is_left: bool,
     pub(super) unassigned_since_ms: Option<i64>,
-    /// Ascending.
+    /// The partitions, sorted by id.
     pub(super) partitions: Vec<PartitionTrack>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PartitionTrack {
     pub(super) partition: i32,
-    /// The committed offset, or else the log's end at the first sample.
+    /// The committed offset, or without one the log end offset at the first sample.
     pub(super) offset: i64,
-    /// Every record below it was read once, or is counted as lost.
+    /// Every record below this offset has been read at least once, or is counted as lost.
     pub(super) read_upto: i64,
     end: i64,
-    /// Since when records have waited at `offset`.
+    /// Since when unread records have been waiting at `offset`.
     pub(super) waiting_since_ms: Option<i64>,
     pub(super) lost: i64,
     pub(super) lost_ms: i64,
-    /// The first lost offset, and the one after the last.
+    /// The first lost offset, and the offset after the last lost one.
     pub(super) lost_range: [i64; 2],
     is_committed: bool,
 }
@@ -116,7 +117,7 @@ struct Step {
 }
 
 impl LogFacts {
-    /// The records in a range of offsets, unless the only one may be a marker.
+    /// The number of records in a range of offsets. A single offset counts as 0 if it may be a transaction marker.
     pub(super) fn records(&self, from: i64, upto: i64) -> i64 {
         Some(upto.saturating_sub(from))
             .filter(|count| *count > i64::from(self.has_markers))
@@ -148,12 +149,13 @@ impl Track {
         self.topics.get(topic)?.find(partition)
     }
 
-    /// The lag of a group that keeps up shrinks in half of the rounds.
+    /// Whether the lag shrank in at least six of the last eight rounds. The threshold is high, because the lag of a
+    /// group that merely keeps up shrinks in half of the rounds.
     pub(super) const fn is_catching_up(&self) -> bool {
         self.gains.count_ones() >= 6
     }
 
-    /// For how long records may wait for a commit.
+    /// How long records may wait for a commit before the group counts as stuck or stopped.
     pub(super) fn patience_ms(&self, now: Now) -> i64 {
         now.rounds(10)
             .max(3 * self.waits_ms[0].min(self.waits_ms[1]))
@@ -179,7 +181,7 @@ impl Track {
             }));
             self.run.kept_up += u32::from(is_running);
         }
-        // A sink that commits rarely is seldom seen caught up.
+        // A long run also marks a service, because a sink that commits rarely is seldom caught up when it is sampled.
         let ran_ms = if is_running {
             now.since(self.run.started_ms)
         } else {
@@ -191,7 +193,7 @@ impl Track {
         self.lag = step.lag;
     }
 
-    /// Returns whether a consumer that assigns partitions itself, as Flink does, has committed in this round.
+    /// Returns whether a consumer with manual partition assignment, such as Flink, has committed in this round.
     fn follow_lone_commits(&mut self, now: Now, step: &Step) -> bool {
         if step.consumed == 0 || self.empty_since_ms.is_none() {
             return false;
@@ -210,7 +212,8 @@ impl Track {
     }
 
     fn follow_members(&mut self, now: Now, sample: &GroupSample) {
-        // A consumer that crashes in a loop is rarely there at a sample.
+        // A recent event counts as having members, because a consumer in a crash loop is rarely present when the group
+        // is sampled.
         let has_just_changed = sample
             .events
             .last()
@@ -341,7 +344,7 @@ impl PartitionTrack {
     ) -> Option<Self> {
         step.is_irregular |= known.is_none() || sample.log.is_none();
         let Some(log) = &sample.log else {
-            // The consumers are not at fault for this time.
+            // The wait does not grow while the leader is unavailable, because the consumers are not at fault.
             return known.map(|known| Self {
                 waiting_since_ms: known
                     .waiting_since_ms
@@ -382,7 +385,7 @@ impl PartitionTrack {
         let lag = log.records(offset.max(log.start), log.end);
         next.waiting_since_ms = (lag > 0).then(|| next.waiting_since_ms.unwrap_or(now.ms));
         if sample.committed.is_some() {
-            // With the deleted records, or retention would seem to help the group.
+            // The lag includes deleted records. Otherwise retention would seem to help the group catch up.
             step.lag += log.records(offset, log.end);
             step.produced += (log.end - before.end).max(0);
             step.consumed += (offset - before.offset).max(0);
@@ -395,7 +398,8 @@ impl PartitionTrack {
         Some(next)
     }
 
-    /// A group that moves may still have the deleted records in its buffers, so then only a refused fetch counts.
+    /// Counts the records that retention deleted before the group read them. A group whose offset advances may still
+    /// have deleted records in its buffers, so for such a group only a refused fetch counts as a loss.
     fn count_loss(&mut self, now: Now, previous: i64, log: &LogFacts, is_shared: bool) {
         let offset = self.offset;
         let passed = log.misses.iter().filter(|miss| {
@@ -403,7 +407,7 @@ impl PartitionTrack {
                 && miss.start <= offset
                 && miss.start > log.trimmed
         });
-        // With `auto.offset.reset=latest` it also skips what the log still has.
+        // With `auto.offset.reset=latest`, the consumer also skips the records that the log still has.
         let skipped = passed.map(|miss| {
             (
                 miss.offset,
@@ -414,7 +418,7 @@ impl PartitionTrack {
                 },
             )
         });
-        // The broker moves a share group to the log's start.
+        // A share group's loss counts even if its offset advanced, because the broker moves it to the log start offset.
         let overtaken = (offset == previous || is_shared).then_some((previous, log.start));
         for (from, upto) in skipped.chain(overtaken) {
             let lost = log.records(from.max(self.read_upto).max(log.trimmed), upto);

@@ -1,6 +1,6 @@
-//! The schemas and the recent failures of a decoder. The oldest entries leave first.
+//! A decoder's cache of schemas and recent lookup failures. The oldest entries are evicted first.
 //!
-//! A time is counted from the start of the decoder.
+//! Times are measured from the start of the decoder.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -14,16 +14,18 @@ use super::Part;
 use crate::RegistryError;
 
 const SCHEMAS_MAX: usize = 4096;
-/// Of the texts, with those of the references.
+/// The limit on the total size of the cached schema texts, including the texts of their references.
 const SCHEMA_BYTES_MAX: usize = 32 << 20;
 /// The shortest time for which a failure is remembered.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
-/// A slow failure is remembered this many times as long as it took.
+/// A slow failure is remembered for this multiple of the time that the lookup took.
 const PAUSE_FACTOR: u32 = 5;
-/// With this many remembered failures of keys, or of values, no further id of that part is looked up.
+/// While this many failures are remembered for keys, no further id of a key is looked up. Values have the same limit,
+/// counted separately.
 const FAILURES_MAX: usize = 64;
 
-/// An id names different schemas in different contexts, and the topic selects the context.
+/// The cache key. It includes the topic, because the topic selects the context, and one id names different schemas in
+/// different contexts.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) id: SchemaId,
@@ -34,7 +36,7 @@ pub(super) struct Key {
 #[derive(Clone)]
 pub(super) enum Lookup {
     Found(Arc<Schema>),
-    /// The bytes may have no schema id at all.
+    /// No schema was found. The bytes may only resemble a schema id.
     Missing(Arc<str>),
     Failed(Arc<str>),
 }
@@ -45,13 +47,13 @@ pub(super) struct Cache {
     /// The keys of `schemas` with their sizes, the oldest first.
     order: VecDeque<(Key, usize)>,
     bytes: usize,
-    /// Each with the time until which it is remembered.
+    /// The recent failures, each with the time at which it expires.
     failures: BTreeMap<Key, (Lookup, Duration)>,
     outage: Option<(Lookup, Duration)>,
 }
 
 impl Cache {
-    /// `None` if the registry is to be queried.
+    /// Returns the cached result, or `None` if the caller must query the registry.
     pub(super) fn get(&mut self, key: &Key, now: Duration) -> Option<Lookup> {
         if let Some(schema) = self.schemas.get(key) {
             return Some(Lookup::Found(schema.clone()));

@@ -1,4 +1,4 @@
-//! The behaviour of the endpoints.
+//! Tests the behaviour of the registry's endpoints.
 
 use serde_json::{Value, json};
 

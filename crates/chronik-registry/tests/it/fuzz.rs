@@ -1,5 +1,5 @@
-//! The properties of the fuzz targets `schemas` and `registry`, on their seeds and on a fixed series of
-//! small changes to them. `CHRONIK_MUTATIONS` sets the length of that series.
+//! Checks the properties of the fuzz targets `schemas` and `registry` on their seeds and on a fixed series of small
+//! mutations of the seeds. `CHRONIK_MUTATIONS` sets the number of mutations.
 
 mod registry;
 mod schemas;
@@ -11,7 +11,7 @@ const REGISTRY: [&str; 2] = [
     include_str!("fuzz/seeds/registry/requests"),
 ];
 
-/// Words at the edges of what the parsers accept.
+/// Boundary values for the parsers, which mutations substitute for words of a seed.
 const WORDS: [&str; 14] = [
     "",
     "0",
@@ -96,7 +96,8 @@ fn mutate(seed: &str, count: usize, check: fn(&[u8])) {
             }
         }
         let mut input = input.concat();
-        // These end the last line of a seed: for a schema, they are the changes to its payloads.
+        // These bytes extend the last line of the seed. In a schema seed, they are the edits that are applied to its
+        // payloads.
         input.extend((0..2 * below(4)).map(|_| below(256) as u8));
         if catch_unwind(|| check(&input)).is_err() {
             failures.push(input.escape_ascii().to_string());

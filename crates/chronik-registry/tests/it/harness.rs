@@ -17,7 +17,7 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Decides without appending. `line` is a method and a URL.
+    /// Returns the outcome of a request without appending its records. `line` is a method and a URL.
     pub(crate) fn decide(&self, line: &str, body: &Value) -> Outcome {
         let request = request(line, body);
         let environment = Environment {
@@ -31,7 +31,7 @@ impl Registry {
         outcome
     }
 
-    /// The body of a success, or the code of an error.
+    /// Sends a request and appends its records. Returns the response body, or the error code.
     pub(crate) fn send(&mut self, line: &str, body: Value) -> Result<Value, u64> {
         let outcome = self.decide(line, &body);
         let result = result(&outcome);
@@ -52,7 +52,7 @@ impl Registry {
         self.delete(&format!("{url}?permanent=true")).unwrap();
     }
 
-    /// Returns the id.
+    /// Registers a schema and returns its id.
     pub(crate) fn register(&mut self, subject: &str, body: Value) -> Result<i64, u64> {
         let response = self.send(&format!("POST /subjects/{subject}/versions"), body)?;
         Ok(response["id"].as_i64().unwrap())
@@ -72,7 +72,7 @@ impl Registry {
             let offset = self.next_offset;
             self.state
                 .apply(offset, Some(&record.key), record.value.as_deref());
-            // The check reads every version.
+            // The invariant check reads every version, so it is skipped for large states.
             if self.state.version_count() < 100 {
                 self.state.check_invariants();
             }
@@ -81,7 +81,7 @@ impl Registry {
         }
     }
 
-    /// Each line is a key, a space and a value. A key alone is a tombstone.
+    /// Appends one record per line. A line is a key, a space and a value, or only a key for a tombstone.
     pub(crate) fn append_lines(&mut self, lines: &str) {
         self.append(lines.lines().map(|line| {
             let end = line.find("} ").map_or(line.len(), |index| index + 1);
@@ -92,7 +92,7 @@ impl Registry {
         }));
     }
 
-    /// Compacts the first `count` records as the cleaner does, with their tombstones.
+    /// Compacts the first `count` records as the log cleaner does, and removes their tombstones too.
     pub(crate) fn compact(&mut self, count: usize) {
         let tail = self.log.split_off(count.min(self.log.len()));
         let keys = self
@@ -120,7 +120,7 @@ impl Registry {
     }
 }
 
-/// A string is sent as it is.
+/// Builds a request. A `body` that is a JSON string is sent verbatim, without quotes.
 pub(crate) fn request(line: &str, body: &Value) -> Request {
     let (method, url) = line.split_once(' ').unwrap();
     let (path, query) = url.split_once('?').unwrap_or((url, ""));
@@ -184,7 +184,7 @@ pub(crate) fn with(mut body: Value, more: Value) -> Value {
     body
 }
 
-/// A record `name` with one field of the type `target`, which is in the subject of that name.
+/// A body with an Avro record `name` that has one field of the type `target`. It references the subject named `target`.
 pub(crate) fn referring(name: &str, target: &str, version: i32) -> Value {
     let reference = json!({ "name": target, "subject": target, "version": version });
     with(

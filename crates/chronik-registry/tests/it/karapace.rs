@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use crate::harness::{Registry, avro, protobuf, with};
 
-/// `syntax = "proto3"; message Order { map<string, int32> counts = 1; string note = 2 [deprecated = true]; }
-/// service Shop { rpc Place(Order) returns (Order); }`, compiled.
+/// The compiled descriptor of `syntax = "proto3"; message Order { map<string, int32> counts = 1; string note = 2
+/// [deprecated = true]; } service Shop { rpc Place(Order) returns (Order); }`.
 const DESCRIPTOR: &str = "\
     CgdvLnByb3RvImwKBU9yZGVyEiIKBmNvdW50cxgBIAMoCzISLk9yZGVyLkNvdW50c0VudHJ5EhAKBG5vdGUYAiABKAlC\
     AhgBGi0KC0NvdW50c0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoBToCOAEyHwoEU2hvcBIXCgVQbGFjZRIG\
@@ -13,7 +13,7 @@ const DESCRIPTOR: &str = "\
 const STORED_DESCRIPTOR: &str = "message Order { repeated .Order.CountsEntry counts = 1; string note = 2; \
     message CountsEntry { string key = 1; int32 value = 2; } }";
 
-/// What a producer sends, and what Karapace keeps of it.
+/// Pairs of a schema as a producer sends it and the same schema as Karapace stores it.
 fn pairs() -> [(Value, Value); 3] {
     let body = |format, text: &str| json!({ "schemaType": format, "schema": text });
     [
@@ -35,7 +35,7 @@ fn pairs() -> [(Value, Value); 3] {
     ]
 }
 
-/// A record with the order of the key's fields of Karapace's old releases.
+/// A record whose key has its fields in the order that old releases of Karapace used.
 fn line(subject: &str, version: i32, value: &str) -> String {
     format!(r#"{{"subject":"{subject}","version":{version},"magic":1,"keytype":"SCHEMA"}} {value}"#)
 }

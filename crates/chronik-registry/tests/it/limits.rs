@@ -1,4 +1,4 @@
-//! What is too large or would not end.
+//! Tests that oversized inputs and endless reference chains are refused.
 
 use chronik_registry::{BODY_BYTES_MAX, RECORD_BYTES_MAX};
 use serde_json::{Value, json};

@@ -1,4 +1,5 @@
-//! Random requests, failovers in the middle of a write, and compaction, against what clients were sent.
+//! Runs random requests, failovers in the middle of a write, and compaction, and compares the state with the responses
+//! that clients received.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ const ALL_VERSIONS: &str = "/schemas?subjectPrefix=:*:&deleted=true";
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// With `committed`, the leader fails after that many records, and sends no response.
+    /// A write request. If `committed` is set, the leader fails after that many records and sends no response.
     Write {
         subject: usize,
         action: Action,
@@ -25,7 +26,8 @@ enum Step {
 #[derive(Clone, Debug)]
 enum Action {
     Register(u8),
-    /// Imports a schema under the id that its number selects, out of reach of the registrations.
+    /// Imports a schema under an id derived from its number. The id is higher than any that the registrations can
+    /// reach.
     Import(u8),
     DeleteSubject {
         is_permanent: bool,
@@ -80,7 +82,7 @@ fn request(subject: &str, action: &Action) -> (String, Value) {
     }
 }
 
-/// All that a client can read.
+/// Returns everything that a client can read.
 fn visible(registry: &Registry) -> Vec<Result<Value, u64>> {
     let lists = [
         ALL_VERSIONS,

@@ -1,4 +1,4 @@
-//! The stored format, and topics that other registries wrote.
+//! Tests the stored record format, and topics that other registries wrote.
 
 use serde_json::json;
 
@@ -183,7 +183,7 @@ fn one_id_in_two_layouts_stays_in_both_subjects_and_is_found() {
         r#"{{"keytype":"SCHEMA","subject":"j","version":1}} {value}"#
     ));
     let fixed = json!({ "schema": r#"{"type":"fixed","name":"F","size":1}"# });
-    // The second round uses what the first has cached.
+    // The second round uses the entries that the first round cached.
     for _ in 0..2 {
         assert_eq!(registry.register("b", fixed.clone()), Ok(1));
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Whether the schema id of a produced record belongs to its topic.
+//! Tests the check that the schema id of a produced record belongs to its topic.
 
 use chronik_registry::{Strategy, Usage};
 use chronik_schema::wire::SchemaId;

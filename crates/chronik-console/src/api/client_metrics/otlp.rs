@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-/// `MetricsData`, `Resource`, `Gauge` and `Sum`: each has its list in field 1.
+/// Stands for `MetricsData`, `Resource`, `Gauge` and `Sum`, which all have their list in field 1.
 #[derive(Message)]
 pub(super) struct List {
     #[prost(bytes = "bytes", repeated, tag = "1")]
@@ -16,7 +16,7 @@ pub(super) struct List {
 
 #[derive(Message)]
 pub(super) struct ResourceMetrics {
-    /// Of [`KeyValue`].
+    /// A list of encoded [`KeyValue`] messages.
     #[prost(message, optional, tag = "1")]
     pub(super) resource: Option<List>,
     #[prost(bytes = "bytes", repeated, tag = "2")]
@@ -33,7 +33,7 @@ pub(super) struct ScopeMetrics {
 pub(super) struct Metric {
     #[prost(bytes = "bytes", tag = "1")]
     pub(super) name: Bytes,
-    /// Of [`NumberDataPoint`], as is `sum`.
+    /// `gauge` and `sum` are lists of encoded [`NumberDataPoint`] messages.
     #[prost(message, optional, tag = "5")]
     pub(super) gauge: Option<List>,
     #[prost(message, optional, tag = "7")]
@@ -46,7 +46,7 @@ pub(super) struct NumberDataPoint {
     pub(super) as_double: Option<f64>,
     #[prost(sfixed64, optional, tag = "6")]
     pub(super) as_int: Option<i64>,
-    /// Of [`KeyValue`].
+    /// Encoded [`KeyValue`] messages.
     #[prost(bytes = "bytes", repeated, tag = "7")]
     pub(super) attributes: Vec<Bytes>,
 }

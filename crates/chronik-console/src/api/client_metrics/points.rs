@@ -12,9 +12,9 @@ use super::otlp::{AnyValue, KeyValue, List, Metric, NumberDataPoint};
 use super::otlp::{ResourceMetrics, ScopeMetrics};
 
 const POINTS_MAX: usize = 2000;
-/// Applies to a resource and to a data point separately.
+/// The maximum number of labels. It applies separately to a resource and to a data point.
 const LABELS_MAX: usize = 16;
-/// A longer name or label is cut.
+/// Longer names and labels are truncated.
 const TEXT_BYTES_MAX: usize = 256;
 /// No row is added after the names and labels have reached this size.
 const TOTAL_BYTES_MAX: usize = 1 << 20;

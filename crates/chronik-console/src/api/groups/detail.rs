@@ -88,7 +88,7 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
     }))
 }
 
-/// `cause` is the code, as in earlier releases.
+/// The key `cause` repeats the finding's code, for compatibility with earlier releases.
 fn finding_json(finding: &Finding) -> Value {
     json!({
         "cause": finding.code,

@@ -12,7 +12,7 @@ use crate::error::ApiError;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Reset {
-    /// `None` is every partition that the group has an offset for.
+    /// `None` selects every partition for which the group has a committed offset.
     topic: Option<String>,
     partition: Option<i32>,
     to: Target,
@@ -30,7 +30,7 @@ enum Target {
     Shift,
 }
 
-/// Computes new offsets, and commits none.
+/// Computes the new offsets without committing them.
 pub(in crate::api) async fn preview_reset(call: &Call) -> Outcome {
     let (name, reset): (_, Reset) = (call.name()?, call.body()?);
     let target = match (reset.to, reset.value) {

@@ -1,4 +1,4 @@
-//! What the page of a share group shows besides: its settings, redeliveries and dead letters.
+//! The additional data on the page of a share group: its settings, redeliveries and dead letters.
 
 use chronik_client::{ConfigTarget, ShareDelivery};
 use chronik_controller::acl::{AclOperation, Resource};
@@ -10,7 +10,7 @@ use crate::api::Call;
 /// The group configurations that apply to share groups begin with one of these.
 const PREFIXES: [&str; 2] = ["share.", "errors.deadletterqueue."];
 
-/// `null` if no node reports on the group.
+/// The delivery counters of a share group, or `null` if no node reports on the group.
 pub(super) fn delivery_json(delivery: Option<&ShareDelivery>) -> Value {
     delivery.map_or(Value::Null, |delivery| {
         json!({
@@ -22,7 +22,7 @@ pub(super) fn delivery_json(delivery: Option<&ShareDelivery>) -> Value {
     })
 }
 
-/// The settings of a share group, its own values first.
+/// Lists the settings of a share group. The values that are set on the group itself come first.
 pub(in crate::api) async fn configs(call: &Call) -> crate::api::Outcome {
     let target = ConfigTarget::Group(call.name()?);
     let mut entries = call.cluster.client.describe_configs(&target).await?;

@@ -6,63 +6,63 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use chronik_client::MoveProgress;
-use chronik_client::health::{Ailing, State};
+use chronik_client::health::{PartitionProblem, State};
 use chronik_types::NodeId;
 use serde_json::{Value, json};
 
 const CAUSES_MAX: usize = 50;
-/// The most partitions, and the most topics, that a cause lists.
+/// The maximum number of partitions, and of topics, that are listed for one cause.
 const LISTED_MAX: usize = 100;
 
-/// What partitions with the same cause have in common.
+/// The key by which unhealthy partitions are grouped.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Cause {
     state: State,
-    /// The replicas at fault, by node.
+    /// The nodes of the replicas at fault, each with the reason.
     missing: Vec<(NodeId, &'static str)>,
-    /// Whether an offline partition has no replica but those at fault.
+    /// Whether the partition is offline and all of its replicas are at fault.
     has_no_other_replica: bool,
     allows_unclean_election: bool,
 }
 
 impl Cause {
-    fn of(ailing: &Ailing) -> Self {
-        let known = &ailing.known;
+    fn of(unhealthy: &PartitionProblem) -> Self {
+        let known = &unhealthy.known;
         let complete = [&known.isr, &known.elr, &known.last_known_elr];
-        // A replica that a move adds is not missed, and one that had fallen behind before the leader
-        // failed is not why the partition is offline.
+        // A replica that a move is adding does not count as missing. A replica that had left the ISR before the leader
+        // failed is not the reason why the partition is offline.
         let is_at_fault = |node: &NodeId| match known.leader {
             None => complete.iter().any(|nodes| nodes.contains(node)),
-            Some(leader) if ailing.state == State::Offline => *node == leader,
-            Some(_) if ailing.state == State::ReadOnly => known.isr.contains(node),
+            Some(leader) if unhealthy.state == State::Offline => *node == leader,
+            Some(_) if unhealthy.state == State::ReadOnly => known.isr.contains(node),
             Some(_) => !known.adding.contains(node),
         };
-        let mut missing = ailing.missing.clone();
+        let mut missing = unhealthy.missing.clone();
         if missing.iter().any(|(node, _)| is_at_fault(node)) {
             missing.retain(|(node, _)| is_at_fault(node));
         }
         missing.sort_unstable();
         let settled = known.replicas.iter().filter(|n| !known.adding.contains(n));
         Self {
-            state: ailing.state,
-            has_no_other_replica: ailing.state == State::Offline
+            state: unhealthy.state,
+            has_no_other_replica: unhealthy.state == State::Offline
                 && settled.count() == missing.len(),
-            allows_unclean_election: ailing.command.is_some(),
+            allows_unclean_election: unhealthy.command.is_some(),
             missing,
         }
     }
 }
 
-pub(super) fn of_partitions(partitions: &[Ailing]) -> Value {
+pub(super) fn of_partitions(partitions: &[PartitionProblem]) -> Value {
     let mut causes = group_by(partitions, Cause::of);
     causes.sort_by_key(|(cause, members)| (cause.state, Reverse(members.len())));
     let causes = causes.iter().take(CAUSES_MAX).map(|(cause, members)| {
         let missing = cause.missing.iter();
         let missing = missing.map(|(node, why)| json!({ "node": node.get(), "why": why }));
-        let mut topics: Vec<_> = members.iter().map(|ailing| &ailing.topic).collect();
-        // The partitions of a topic are adjacent.
+        let mut topics: Vec<_> = members.iter().map(|unhealthy| &unhealthy.topic).collect();
+        // The partitions of a topic are adjacent, so `dedup` removes all duplicates.
         topics.dedup();
-        let listed = members.iter().take(LISTED_MAX).map(|ailing| ailing.json());
+        let listed = members.iter().take(LISTED_MAX).map(|unhealthy| unhealthy.json());
         json!({
             "state": cause.state.to_string(),
             "missing": missing.collect::<Value>(),
@@ -77,7 +77,7 @@ pub(super) fn of_partitions(partitions: &[Ailing]) -> Value {
     causes.collect()
 }
 
-/// Stalled moves come first, then running ones, then queued ones.
+/// Groups moves by state and cause: stalled moves first, then running ones, then queued ones.
 pub(super) fn of_moves(moves: &[MoveProgress]) -> Value {
     let groups = group_by(moves, |progress| {
         let is_queued = progress.stall.is_none() && !progress.started;
@@ -104,7 +104,7 @@ pub(super) fn of_moves(moves: &[MoveProgress]) -> Value {
     groups.collect()
 }
 
-/// In the order of the keys; the items of a key keep their order.
+/// Returns the groups sorted by key. The items within a group keep their order.
 fn group_by<'a, T, K: Ord>(items: &'a [T], key: impl Fn(&'a T) -> K) -> Vec<(K, Vec<&'a T>)> {
     let mut groups = BTreeMap::<K, Vec<&T>>::new();
     for item in items {
@@ -124,12 +124,12 @@ mod tests {
         ids.iter().copied().map(NodeId::new).collect()
     }
 
-    /// Node 3 is fenced, and the `other` replica is missing too.
-    fn ailing(state: State, replicas: &[i32], other: Option<(i32, &'static str)>) -> Ailing {
+    /// An unhealthy partition whose replica on node 3 is fenced. `other` is a second missing replica.
+    fn unhealthy(state: State, replicas: &[i32], other: Option<(i32, &'static str)>) -> PartitionProblem {
         let missing = other.into_iter().chain([(3, "is fenced")]);
         let adding = other.filter(|(_, why)| *why == "is being added");
         let leader = if state == State::Offline { 3 } else { 1 };
-        Ailing {
+        PartitionProblem {
             state,
             topic: "t".to_owned(),
             partition: PartitionId::new(0),
@@ -148,11 +148,11 @@ mod tests {
     #[test]
     fn partitions_are_grouped_by_the_replicas_at_fault_with_the_offline_ones_first() {
         let (adding, stale) = (Some((2, "is being added")), Some((2, "may lack records")));
-        let mut all = vec![ailing(State::UnderReplicated, &[1, 3, 2], adding)];
-        all.extend((0..999).map(|_| ailing(State::UnderReplicated, &[3, 1], None)));
-        all.push(ailing(State::Offline, &[2, 3], stale));
-        all.push(ailing(State::Offline, &[3], None));
-        all.push(ailing(State::Offline, &[3, 2], adding));
+        let mut all = vec![unhealthy(State::UnderReplicated, &[1, 3, 2], adding)];
+        all.extend((0..999).map(|_| unhealthy(State::UnderReplicated, &[3, 1], None)));
+        all.push(unhealthy(State::Offline, &[2, 3], stale));
+        all.push(unhealthy(State::Offline, &[3], None));
+        all.push(unhealthy(State::Offline, &[3, 2], adding));
         let causes = of_partitions(&all);
         let summary = causes.as_array().unwrap().iter().map(|cause| {
             assert_eq!(cause["missing"], json!([{ "node": 3, "why": "is fenced" }]));

@@ -1,4 +1,4 @@
-//! The bytes of records in the API's JSON.
+//! Converts the bytes of records to and from the API's JSON.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,17 +10,18 @@ use serde::Deserialize;
 use crate::api::bodies;
 use crate::error::ApiError;
 
-/// What a list shows of a key or a value, of a header, of a chosen field, and how many headers.
+/// The limits of a preview in a list: the bytes of a key or value, of a header and of a chosen field, and the number of
+/// headers.
 const PREVIEW_BYTES: usize = 2048;
 const PREVIEW_HEADER_BYTES: usize = 128;
 const PREVIEW_FIELD_BYTES: usize = 256;
 const PREVIEW_HEADERS: usize = 16;
-/// The memory of a JSON object beside its text, roughly.
+/// The approximate memory overhead of a JSON object, in addition to its text.
 const OBJECT_BYTES: usize = 700;
-/// The same for a header of a record.
+/// The approximate memory overhead of a record header.
 const HEADER_BYTES: usize = 128;
 
-/// Bytes in a request.
+/// Bytes in a request body, given as text or as Base64.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Payload {
@@ -61,7 +62,7 @@ pub(super) fn size(record: &FetchedRecord) -> usize {
     length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
-/// The bytes of the JSON or the reasons that schemas gave.
+/// The size of the JSON that the key and value were decoded to, or of their decoding errors.
 pub(super) fn decoded_size(decodings: &Decodings) -> usize {
     let parts = decodings.key.iter().chain(&decodings.value);
     parts
@@ -69,12 +70,12 @@ pub(super) fn decoded_size(decodings: &Decodings) -> usize {
         .sum()
 }
 
-/// The memory of a record that is kept whole.
+/// The memory that a record takes when the scan keeps all of it.
 pub(super) fn memory(record: &FetchedRecord) -> usize {
     size(record) + OBJECT_BYTES + HEADER_BYTES * record.headers.len()
 }
 
-/// A record as JSON, whole or as a preview, and the memory that this takes.
+/// Renders a record as JSON, in full or as a preview. Also returns the memory that the result takes.
 pub(super) fn render(
     record: &Record<'_>,
     columns: &Columns,
@@ -126,7 +127,8 @@ pub(super) fn render(
     (json, memory)
 }
 
-/// The first bytes, as text if all are UTF-8 and few are control characters, which take six bytes in JSON.
+/// Renders up to `bytes_max` bytes. They are rendered as text if all of `bytes` is UTF-8 and has few control
+/// characters, which take six bytes each in JSON, and otherwise as Base64.
 fn payload(bytes: &[u8], decoded: &Decoded<'_>, bytes_max: usize) -> bodies::Payload {
     let end = bytes.len().min(bytes_max);
     let is_control = |byte: &&u8| **byte < b' ' && !byte.is_ascii_whitespace();
@@ -140,7 +142,7 @@ fn payload(bytes: &[u8], decoded: &Decoded<'_>, bytes_max: usize) -> bodies::Pay
         Ok(text) if !is_binary => json.text = Some(beginning(text, bytes_max).into()),
         Ok(_) | Err(_) => json.base64 = Some(STANDARD.encode(&bytes[..end])),
     }
-    // As a string, because JavaScript would round a large integer.
+    // Decoded values are sent as strings, because JavaScript would round a large integer.
     match decoded {
         Decoded::Integer(_) | Decoded::Uuid(_) => json.decoded = Some(decoded.text().into()),
         Decoded::Json(text) => json.decoded = Some(beginning(text, bytes_max).into()),
@@ -154,7 +156,7 @@ fn beginning(text: &str, bytes_max: usize) -> &str {
     ends.find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
-/// Adds the schema, whose subject is found later, and why it did not decode the bytes.
+/// Adds the schema and the decoding error, if there is one. The schema's subject is looked up later.
 fn with_schema(mut json: bodies::Payload, decoding: Option<&Decoding>) -> bodies::Payload {
     let Some(decoding) = decoding else {
         return json;

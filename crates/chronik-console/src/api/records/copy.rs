@@ -1,4 +1,4 @@
-//! Sends one page of a scan's matches to a topic, with the same bytes and in each partition's order.
+//! Produces one page of a scan's matches to a topic, with their bytes unchanged and each partition's order preserved.
 //!
 //! Keeps: every range has an end, so a copy to the source topic never reads its own records. Each match
 //! in the scanned offsets is counted as sent or skipped, or is listed as failed.
@@ -20,9 +20,9 @@ use crate::api::{Call, Outcome, bodies, respond};
 use crate::error::ApiError;
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(6);
-/// The response must leave before the API's own timeout, or the caller cannot know what was sent.
+/// The response must be sent before the API's own timeout, or the caller cannot know which records were produced.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Kafka's default of `max.message.bytes`, for a user who may not read the target's configuration.
+/// Kafka's default of `max.message.bytes`, assumed if the user may not read the target topic's configuration.
 const DEFAULT_BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Deserialize)]
@@ -34,14 +34,15 @@ struct Request {
     keep_partitions: bool,
     #[serde(default)]
     keep_timestamps: bool,
-    /// Whether the records of aborted and open transactions are sent too, which commits them.
+    /// Whether the records of aborted and open transactions are copied too. The copies are visible as committed
+    /// records.
     #[serde(default)]
     uncommitted: bool,
     #[serde(default)]
     retry: Vec<Retry>,
 }
 
-/// Offsets that an earlier request has passed: below `end`, only the listed ones are sent again.
+/// The retry of a range that an earlier request already covered: below `end`, only the listed offsets are sent again.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Retry {
@@ -55,7 +56,7 @@ struct Failed<'a> {
     record: &'a FetchedRecord,
     error: ApiError,
     maybe_written: bool,
-    /// Whether the target refuses this record, or another one in its batch.
+    /// Whether the target topic rejected this record, or another record in the same batch.
     is_rejected: bool,
 }
 
@@ -75,7 +76,7 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
     let wanted = (found.iter()).filter(|found| request.uncommitted || found.is_committed());
     let records: Vec<_> = wanted.filter_map(|found| found.record()).collect();
     let mut failed = send(call, &request, partition_count, &records, deadline).await?;
-    // Nothing was written, and the records are not the cause: the caller can repeat the request.
+    // Nothing was written and no record was rejected, so the whole request fails and the caller can safely repeat it.
     if failed.len() == records.len()
         && failed
             .iter()
@@ -100,7 +101,7 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
     })
 }
 
-/// Returns the number of the target's partitions.
+/// Validates the request and returns the target topic's partition count.
 async fn check(call: &Call, request: &Request) -> Result<i32, ApiError> {
     let ranges = request.scan.ranges.as_deref();
     let Some(ranges) = ranges.filter(|ranges| ranges.iter().all(|range| range.end.is_some()))
@@ -124,7 +125,7 @@ async fn check(call: &Call, request: &Request) -> Result<i32, ApiError> {
     }
 }
 
-/// Returns the records that were not acknowledged. After an error, none has been sent.
+/// Produces the records and returns the unacknowledged ones. If it returns an error, no record was sent.
 async fn send<'a>(
     call: &Call,
     request: &Request,
@@ -145,7 +146,7 @@ async fn send<'a>(
     let now = call.clock.wall();
     let mut deliveries = Vec::new();
     for record in records {
-        // Records without a key that shared a partition still do, so that they keep their order.
+        // Keyless records from one source partition all go to one target partition, so that they keep their order.
         let partition = record.partition.get().checked_rem(partition_count);
         let partition = partition.filter(|_| request.keep_partitions || record.key.is_none());
         let new = ProducerRecord {
@@ -164,7 +165,8 @@ async fn send<'a>(
                 .await,
         );
     }
-    // One instant for all: a timeout of zero would wait a timer tick for each late record.
+    // All deliveries share one deadline, because a timeout of zero would still wait one timer tick for each late
+    // record.
     let until = sleep(deadline.since(call.clock.now())).deadline();
     let mut failed = Vec::new();
     for (record, delivery) in records.iter().zip(deliveries) {
@@ -187,8 +189,8 @@ async fn send<'a>(
     Ok(failed)
 }
 
-/// Batches fit the target's limit, so that a record that is too large fails alone. The source may have
-/// held such a record only because it was compressed, so it is compressed again.
+/// Sizes batches to fit the target's limit, so that an oversized record fails alone. If a record is large, batches are
+/// compressed, because the record may have fit into the source topic only when compressed.
 async fn producer_options(
     call: &Call,
     target: &str,
@@ -203,7 +205,7 @@ async fn producer_options(
     let defaults = ProducerOptions::default();
     ProducerOptions {
         codec: if has_large { Codec::Lz4 } else { Codec::None },
-        // A refused batch also fails the batches in flight behind it.
+        // A rejected batch also fails the batches in flight behind it, so large records are sent one batch at a time.
         in_flight: if has_large { 1 } else { defaults.in_flight },
         batch_bytes: defaults.batch_bytes.min(limit / 2).max(1),
         delivery_timeout: DELIVERY_TIMEOUT,

@@ -1,7 +1,7 @@
-//! Decodes the records of one scan with their schemas, and finds the subjects that a list links to.
+//! Decodes the records of one scan with their schemas, and finds the subjects that the record list links to.
 //!
-//! Keeps: all lookups of a scan together take at most [`LOOKUPS_TIME_MAX`], so that a registry that hangs
-//! leaves the records readable as bytes.
+//! Keeps: all lookups of a scan together take at most [`LOOKUPS_TIME_MAX`], so that the records can still be shown as
+//! bytes when the registry hangs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,21 +18,21 @@ use tokio::time::timeout;
 use crate::api::{Call, bodies};
 use crate::registry::Holder;
 
-/// Less than the time of a scan's round.
+/// This is shorter than the timeout of one scan round.
 const LOOKUPS_TIME_MAX: Duration = Duration::from_secs(4);
 const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_REGISTRY: &str =
     "the bytes may begin with a schema id, but no schema registry is configured";
 
-/// The schemas that one scan has needed so far.
+/// The decoder of one scan, which caches the schemas that the scan has needed so far.
 pub(super) struct ScanDecoder {
-    /// `None` without a registry.
+    /// `None` if no schema registry is configured.
     decoder: Option<(Decoder, Arc<Limited>)>,
     undecoded_count: u64,
     first_reason: Option<String>,
 }
 
-/// A transport with a limit on the time of all its requests.
+/// A transport that limits the total time of all its requests.
 struct Limited {
     registry: Arc<dyn Transport>,
     clock: Clock,
@@ -42,7 +42,7 @@ struct Limited {
 #[derive(Default)]
 struct Usage {
     time: Duration,
-    /// The time of the requests that found the registry unavailable; `None` without one.
+    /// The total time of the requests that found the registry unavailable. `None` if there was no such request.
     outage: Option<Duration>,
 }
 
@@ -63,7 +63,7 @@ impl ScanDecoder {
         }
     }
 
-    /// It may be cancelled.
+    /// Decodes a record and counts failures. The future may be cancelled.
     pub(super) async fn decode(&mut self, record: &Record<'_>) -> Decodings {
         let Some((decoder, _)) = &self.decoder else {
             return without_registry(record);
@@ -88,7 +88,7 @@ impl ScanDecoder {
         limited.usage.lock().outage
     }
 
-    /// The number of undecoded records with the first reason, or null.
+    /// The number of undecoded records and the first failure reason. `None` if every record was decoded.
     pub(super) fn undecoded(&self) -> Option<bodies::Undecoded<'_>> {
         Some(bodies::Undecoded {
             count: self.undecoded_count,
@@ -97,7 +97,8 @@ impl ScanDecoder {
     }
 }
 
-/// Only a hint on the value: a key or a 64-bit integer often begins like a schema id.
+/// Without a registry, adds a hint if the value appears to have a schema id. Keys and 8-byte values get no hint,
+/// because they often begin like a schema id.
 fn without_registry(record: &Record<'_>) -> Decodings {
     let value_only = Record {
         key: None,
@@ -163,11 +164,11 @@ pub(super) async fn add_links(call: &Call, records: &mut [bodies::Record]) {
             }
         }
     };
-    // A late link is left out.
+    // Links that are not resolved in time are left out.
     let _ = timeout(LINKS_TIMEOUT, Box::pin(add)).await;
 }
 
-/// A readable version with this id or GUID, if possible of the subject `usual`.
+/// Finds a version with this id or GUID that the user may read, preferably in `default_subject`.
 async fn find_holder(call: &Call, registry: &Registry, id: &str, usual: &str) -> Option<Holder> {
     let (id, hint) = match id.parse::<i64>() {
         Ok(id) => (id, usual.to_owned()),
@@ -184,7 +185,7 @@ async fn find_holder(call: &Call, registry: &Registry, id: &str, usual: &str) ->
     };
     let query = format!("subject={}", escape(&hint));
     let is_readable = |holder: &Holder| call.may_read_subject(&holder.subject);
-    // The list is the second choice, because thousands of subjects can share a schema.
+    // The single lookup is tried before the list of versions, because thousands of subjects can share a schema.
     let named = registry
         .get::<Holder>(format!("/schemas/ids/{id}?{query}"))
         .await;

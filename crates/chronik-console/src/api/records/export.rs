@@ -10,7 +10,8 @@ use super::{Scan, content};
 use crate::api::{Call, Outcome, bodies, respond};
 use crate::error::ApiError;
 
-/// Chosen fields repeat parts of a record, so its line of CSV can be much larger than it.
+/// The size limit of a page. Chosen fields can repeat parts of a record, so a CSV line can be much larger than its
+/// record.
 const TEXT_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Deserialize)]

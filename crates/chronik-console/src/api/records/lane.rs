@@ -1,4 +1,4 @@
-//! One partition's part of a scan, without I/O.
+//! A lane: the state of a scan in one partition. It does no I/O.
 //!
 //! ```text
 //! forward:   start ├── scanned ──┤ edge ── remaining ──┤ end
@@ -27,7 +27,7 @@ pub(super) enum Direction {
 }
 
 impl Direction {
-    /// Orders timestamps so that the one to be returned first is the least.
+    /// Maps a timestamp to a rank, so that the record with the lowest rank is returned first.
     pub(super) const fn rank(self, timestamp_ms: i64) -> i64 {
         match self {
             Self::Forward => timestamp_ms,
@@ -45,11 +45,11 @@ pub(super) struct Found {
     pub(super) transaction: Option<Transaction>,
 }
 
-/// What a scan keeps of a match.
+/// The form in which a scan keeps a match.
 pub(super) enum Kept {
-    /// For a list.
+    /// The rendered JSON, for the record list.
     Json(Box<bodies::Record>),
-    /// For an export or a copy.
+    /// The whole record with its decodings, for an export or a copy.
     Record(FetchedRecord, Box<Decodings>),
 }
 
@@ -68,7 +68,7 @@ impl Found {
         }
     }
 
-    /// Whether a `read_committed` consumer is known to receive it, now or later.
+    /// Whether a `read_committed` consumer is known to receive the record, now or later.
     pub(super) fn is_committed(&self) -> bool {
         (self.transaction).is_none_or(|state| state == Transaction::Committed)
     }
@@ -82,26 +82,27 @@ impl Found {
     }
 }
 
-/// The offsets that a scan has read and has left in one partition.
+/// The state of a scan in one partition: the scanned offsets, the remaining offsets and the matches.
 pub(super) struct Lane {
     pub(super) partition: PartitionId,
     direction: Direction,
     /// The partition's bounds; `None` if its leader did not respond.
     log: Option<Range<i64>>,
     range: Range<i64>,
-    /// No window crosses it, because the two sides are fetched with different isolation levels.
+    /// No window crosses this offset, because the offsets below and above it are fetched with different isolation
+    /// levels.
     last_stable_offset: i64,
-    /// The requested offsets below the log's start.
+    /// The number of requested offsets below the log start offset.
     deleted: i64,
     edge: i64,
-    /// In the order of the scan.
+    /// The matches, in the order of the scan.
     pub(super) found: VecDeque<Found>,
     /// The rank of the furthest record that was read.
     pub(super) frontier: Option<i64>,
     pub(super) error: Option<String>,
 }
 
-/// The offsets that one round reads of a lane, always in ascending order.
+/// The offsets that one round reads from a lane. They are always read in ascending order.
 pub(super) struct Window {
     pub(super) range: Range<i64>,
     /// Whether the range is below the last stable offset.
@@ -109,7 +110,7 @@ pub(super) struct Window {
     /// How many matches the lane can still take.
     capacity: usize,
     found: VecDeque<Found>,
-    /// Where the scanned offsets end because a match did not fit.
+    /// The boundary of the scanned offsets, if a match exceeded `capacity` and had to be dropped.
     cut: Option<i64>,
     frontier: Option<i64>,
 }
@@ -160,7 +161,7 @@ impl Lane {
         self.error.is_none() && self.split().1.is_empty()
     }
 
-    /// The scanned and the remaining offsets.
+    /// Splits the range into the scanned and the remaining offsets.
     const fn split(&self) -> (Range<i64>, Range<i64>) {
         let (below, above) = (self.range.start..self.edge, self.edge..self.range.end);
         match self.direction {
@@ -169,7 +170,7 @@ impl Lane {
         }
     }
 
-    /// The next `offsets` offsets, unless the lane has ended or has `limit` matches.
+    /// Returns a window of the next `offsets` offsets, or `None` if the lane has ended or already has `limit` matches.
     pub(super) fn window(&self, offsets: i64, limit: usize) -> Option<Window> {
         let mut range = match self.direction {
             Direction::Forward => self.edge..self.range.end.min(self.edge.saturating_add(offsets)),
@@ -193,8 +194,8 @@ impl Lane {
         })
     }
 
-    /// Takes over a window that was read up to `position`. Going backward, only a whole window
-    /// adjoins the scanned offsets.
+    /// Adds the results of a window that was read up to `position`. A backward scan discards a partly read window,
+    /// because the part that was read is not contiguous with the scanned offsets.
     pub(super) fn absorb(&mut self, window: Window, position: i64) {
         match self.direction {
             Direction::Forward => {
@@ -210,8 +211,9 @@ impl Lane {
         self.frontier = window.frontier.or(self.frontier);
     }
 
-    /// Leaves the first pending match to the next forward scan, which looks for its marker from there.
-    /// If this scan began there, the lane fails, because skipping the match could lose a committed record.
+    /// Ends the lane before its first match whose transaction outcome is unknown. The next forward scan starts at that
+    /// match and searches for its marker. If this scan already started there, the lane fails, because skipping the
+    /// match could lose a committed record.
     pub(super) fn end_before_pending(&mut self) {
         let is_pending = |found: &Found| matches!(found.transaction, Some(Transaction::Pending(_)));
         let Some(index) = self.found.iter().position(is_pending) else {
@@ -241,8 +243,8 @@ impl Lane {
 }
 
 impl Window {
-    /// Notes the window's next record, which is `Some` if it matches. Returns the memory of the match
-    /// that does not fit, if there is one.
+    /// Accounts for the window's next record; `found` is `Some` if the record matches. If the window then exceeds its
+    /// capacity, one match is dropped and its memory is returned. Otherwise returns 0.
     pub(super) fn add(&mut self, direction: Direction, rank: i64, found: Option<Found>) -> usize {
         if direction == Direction::Forward || self.frontier.is_none() {
             self.frontier = Some(rank);

@@ -24,11 +24,11 @@ pub(super) struct WithSchema {
     subject: String,
     version: Option<i32>,
     message: Option<String>,
-    /// As text, because a browser would round its numbers.
+    /// The JSON is passed as a string, because a browser would round its numbers.
     json: String,
 }
 
-/// `name` is `key` or `value`.
+/// Converts a key or value to bytes. `name` is `key` or `value`, for error messages.
 pub(super) async fn encode(
     call: &Call,
     name: &str,

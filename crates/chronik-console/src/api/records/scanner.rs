@@ -1,7 +1,7 @@
 //! Reads the lanes of a scan in rounds, until it has enough matches or has used its budget.
 //!
-//! Windows begin small and grow with what is known of the records' size, so that the newest records of
-//! a large or fast topic cost little. Keeps I14: fetches, decompression and matches are bounded.
+//! Windows begin small and grow according to the record size seen so far, so that reading the newest records of a large
+//! or busy topic is cheap. Keeps I14: fetches, decompression and matches are bounded.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,18 +23,18 @@ use crate::error::ApiError;
 const LIST_LIMITS: (usize, usize) = (50, 1000);
 const WHOLE_LIMITS: (usize, usize) = (10_000, 10_000);
 const SEARCH_BYTES_MAX: usize = 64 << 10;
-/// No round begins after a scan has taken this time or read these bytes.
+/// No new round begins once a scan has taken this long or has read this many bytes.
 const BUDGET: (Duration, usize) = (Duration::from_millis(1500), 64 << 20);
 const QUICK_BUDGET: (Duration, usize) = (Duration::from_millis(300), 1 << 20);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(6);
-/// Windows stop growing at this time for a round, so that a costly filter does not reach the timeout.
+/// Windows stop growing once a round takes this long, so that an expensive filter does not hit the round's timeout.
 const ROUND_TIME: Duration = Duration::from_secs(1);
 const MATCHES_MEMORY_MAX: usize = 8 << 20;
 const FETCH_BYTES_MAX: i32 = 2 << 20;
 const WINDOW_GROWTH: i64 = 8;
-/// What a record costs beside its content, so that empty records use up the budget too.
+/// The bytes charged for each record in addition to its content, so that empty records use up the budget too.
 pub(super) const RECORD_OVERHEAD_BYTES: usize = 32;
-/// Other tasks of the node get the thread after this many bytes.
+/// The scan yields to the node's other tasks after this many bytes.
 const YIELD_BYTES: usize = 128 << 10;
 
 /// One scan of a topic's partitions.
@@ -47,16 +47,17 @@ pub(super) struct Scanner<'a> {
     pub(super) columns: Columns,
     pub(super) encodings: Encodings,
     decoder: ScanDecoder,
-    /// The record whose schema is being looked up. The fetcher has passed it, but it is not scanned yet.
+    /// The record whose schema is being looked up. The fetcher's position is past it, but it does not count as scanned
+    /// yet.
     undecided: Option<(PartitionId, i64)>,
-    /// Whether a match is kept as a record, and not as JSON.
+    /// Whether matches are kept as whole records instead of rendered JSON.
     keeps_records: bool,
     limit: usize,
     lanes: Vec<Lane>,
     partition_count: usize,
     scanned_records: u64,
     scanned_bytes: usize,
-    /// The offsets of each partition that another round would read.
+    /// How many offsets of each partition the next round would read.
     next_window: i64,
 }
 
@@ -67,7 +68,8 @@ impl<'a> Scanner<'a> {
         Box::pin(Self::new(call, request, false)).await
     }
 
-    /// Reads forward, so that the records keep each partition's order from page to page.
+    /// Creates a scanner for an export or a copy. It reads forward, so that each partition's order is preserved from
+    /// page to page.
     pub(super) async fn for_whole_records(
         call: &'a Call,
         request: &'a mut Scan,
@@ -125,14 +127,16 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    /// The matches, by timestamp and in each partition's order. With `needs_outcomes`, none is pending.
+    /// Runs the scan and returns the matches by timestamp, keeping each partition's order. With `needs_outcomes`, the
+    /// transaction outcome of every returned match is known.
     pub(super) async fn run(&mut self, needs_outcomes: bool) -> Result<Vec<Found>, ApiError> {
         Box::pin(self.rounds()).await?;
         let request = self.request;
         let uses_content = [&request.search, &request.filter, &request.columns]
             .iter()
             .any(|text| !text.is_empty());
-        // A list says that its matches may be wrong, but a file or a copy would not.
+        // The record list can warn that its matches may be wrong. An exported file or a copy cannot, so the request
+        // fails.
         if self.keeps_records && uses_content && self.decoder.has_outage() {
             let undecoded = self.decoder.undecoded();
             let reason = undecoded.map_or("", |undecoded| undecoded.reason);
@@ -230,13 +234,14 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Without the wait for an unavailable registry, which would shrink the windows of every request.
+    /// The time since `start`, excluding waits for an unavailable registry, which would otherwise shrink the windows of
+    /// every request.
     fn time_since(&self, start: Instant) -> Duration {
         let outage = self.decoder.outage().unwrap_or_default();
         self.call.clock.now().since(start).saturating_sub(outage)
     }
 
-    /// The next windows of the lanes that may still have one of the first `limit` matches.
+    /// Returns the next window of each lane that may still contain one of the first `limit` matches.
     fn windows(&self, offsets: i64) -> Windows {
         let found = self.lanes.iter().flat_map(|lane| &lane.found);
         let mut ranks: Vec<_> = found.map(|found| found.rank).collect();
@@ -253,7 +258,7 @@ impl<'a> Scanner<'a> {
         found.map(|found| found.memory).sum()
     }
 
-    /// Reads the windows. A failure ends the lanes that it leaves unfinished, and only those.
+    /// Reads the windows. An error fails only the lanes whose windows were not read completely.
     async fn round(
         &mut self,
         mut windows: Windows,
@@ -297,7 +302,7 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// Reads until the windows end or the matches fill their memory.
+    /// Reads until the windows end or the matches reach their memory limit.
     async fn read(
         &mut self,
         fetcher: &mut Fetcher,
@@ -307,7 +312,8 @@ impl<'a> Scanner<'a> {
         let (mut memory, mut next_yield) = (self.memory(), self.scanned_bytes + YIELD_BYTES);
         let mut decoded_bytes = 0;
         while memory < MATCHES_MEMORY_MAX {
-            // Only between records: a timeout here must not drop one that the fetcher has passed.
+            // The task yields only between records, because a timeout at this point must not drop a record that the
+            // fetcher has already returned.
             if self.scanned_bytes + decoded_bytes >= next_yield {
                 next_yield = self.scanned_bytes + decoded_bytes + YIELD_BYTES;
                 tokio::task::yield_now().await;
@@ -375,7 +381,7 @@ pub(super) fn fetcher_options(isolation: IsolationLevel, partition_bytes: i64) -
     }
 }
 
-/// The partition of an error that concerns only one.
+/// The partition that an error concerns, if it concerns only one.
 fn partition_of(error: &ClientError) -> Option<PartitionId> {
     match error.root() {
         ClientError::Batch { partition, .. }

@@ -1,7 +1,7 @@
 //! The state of the transaction that wrote a record.
 //!
-//! Below the last stable offset, a `read_committed` fetch lists the aborted transactions. Above it, only
-//! the producer's next marker shows the outcome, so [`resolve`] reads on to the high watermark.
+//! Below the last stable offset, a `read_committed` fetch lists the aborted transactions. Above it, only the producer's
+//! next marker shows the outcome, so [`resolve`] reads ahead to the high watermark.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,7 +21,8 @@ pub(super) enum Transaction {
     Committed,
     Aborted,
     Open,
-    /// Above the last stable offset, with the producer's id; its marker has not been found.
+    /// The record is above the last stable offset, and its transaction's marker has not been found. Holds the producer
+    /// id.
     Pending(i64),
 }
 
@@ -40,7 +41,8 @@ impl Transaction {
 type Waiting = BTreeMap<(PartitionId, i64), VecDeque<i64>>;
 type Outcomes = BTreeMap<(PartitionId, i64), Transaction>;
 
-/// Finds the outcome of pending matches. One stays pending if that fails or needs more than `bytes_max`.
+/// Finds the transaction outcome of pending matches. A match stays pending if the search fails or would read more than
+/// `bytes_max`.
 pub(super) async fn resolve(call: &Call, lanes: &mut [Lane], bytes_max: usize) {
     let (mut waiting, mut ranges) = (Waiting::new(), Vec::new());
     for lane in &*lanes {

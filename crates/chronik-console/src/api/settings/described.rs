@@ -1,4 +1,4 @@
-//! Settings as DescribeConfigs has them with their documentation and synonyms.
+//! Settings as DescribeConfigs returns them, with their documentation and synonyms.
 
 use chronik_client::{ConfigSource, ConfigTarget, DocumentedConfig};
 use chronik_controller::topic_config::{TOPIC_CONFIGS, topic_config};
@@ -14,14 +14,15 @@ pub(super) struct Described {
     pub(super) is_read_only: bool,
     pub(super) is_sensitive: bool,
     pub(super) description: Option<String>,
-    /// The value if it is set nowhere.
+    /// The value that applies if the setting is not set at any level.
     pub(super) default: Option<String>,
-    /// The value if the target itself does not set it; `None` if there is none, or if it is unknown.
+    /// The value that applies if the target itself does not set it. `None` if there is no such value, or if it is
+    /// unknown.
     pub(super) inherited: Option<String>,
 }
 
-/// The cluster's settings are those of the console's node without its own dynamic values, because
-/// DescribeConfigs lists only what is set for the cluster.
+/// Describes the settings of `target`. For the cluster, DescribeConfigs lists only explicitly set values, so this takes
+/// the settings of the console's node and removes that node's own dynamic values.
 pub(super) async fn describe(
     call: &Call,
     target: &ConfigTarget,
@@ -84,7 +85,7 @@ fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
         ConfigTarget::Broker(_) => (ConfigSource::Broker, Some(&*name), topic_default(&name)),
         ConfigTarget::Cluster => (ConfigSource::Cluster, Some(&*name), topic_default(&name)),
     };
-    // Synonyms of other names, such as `log.retention.hours`, have other units.
+    // Synonyms with other names, such as `log.retention.hours`, are dropped because they use other units.
     let mut chain = config.synonyms;
     chain.retain(|synonym| Some(synonym.name.as_str()) == broker_name);
     if *target == ConfigTarget::Cluster && setting.source == ConfigSource::Broker {
@@ -104,7 +105,8 @@ fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
         setting.value.clone_from(&setting.default);
     }
     setting.inherited = match setting.source == own {
-        // The topic's own value hides the cluster's, which no broker setting has.
+        // The inherited value is unknown, because the topic's own value hides the cluster's and no broker setting
+        // exposes it.
         true if name == "chronik.durability" => None,
         true => first(&|source| source != own),
         false => setting.value.clone(),
@@ -112,7 +114,8 @@ fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
     setting
 }
 
-/// The default of a broker setting such as `log.retention.ms`, which has none of its own in Kafka.
+/// The default of a broker setting such as `log.retention.ms`, which has no default in Kafka. It is taken from the
+/// topic setting that it is a synonym of.
 fn topic_default(name: &str) -> Option<&'static str> {
     let mut rows = TOPIC_CONFIGS.iter();
     Some(rows.find(|row| row.broker_synonym == Some(name))?.default)

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use super::{name, problems, versions};
 use crate::api::{Call, Outcome};
 
-/// A row takes about 2 KB as JSON in memory.
+/// The number of rows is limited, because each row takes about 2 KB as JSON in memory.
 const ROWS_MAX: usize = 10_000;
 
-/// A line's number, from 1, and its text.
+/// One side of a row: the line number, counted from 1, and the line's text.
 type Side<'a> = Option<(usize, &'a str)>;
 
 #[derive(PartialEq, Eq, Debug)]
@@ -42,7 +42,7 @@ fn side_by_side(from: &Definition, to: &Definition, problems: Option<&Value>) ->
     json!({ "rows": listed.collect::<Value>(), "left_out": rows.len().saturating_sub(ROWS_MAX), "problems": problems })
 }
 
-/// With the references, because two versions may differ only in them.
+/// The text to compare. It includes the references, because two versions may differ only in their references.
 fn text(definition: &Definition) -> String {
     let references = definition.references.iter();
     let references = references.map(|to| {
@@ -54,10 +54,11 @@ fn text(definition: &Definition) -> String {
     diff::pretty(definition) + &references.collect::<String>()
 }
 
-/// The added lines of a change stand beside its removed ones.
+/// Converts diff lines to rows. The added lines of a change are placed next to its removed lines.
 fn rows<'a>(lines: &[Line<'a>]) -> Vec<Row<'a>> {
     let mut rows = Vec::new();
-    // The last line number of each side, and the first row without its right side.
+    // `left` and `right` are the last line numbers of each side. `unpaired` is the first row that still lacks its right
+    // side.
     let (mut left, mut right, mut unpaired) = (0, 0, 0);
     for line in lines {
         let (old, new) = match *line {

@@ -1,4 +1,5 @@
-//! The messages of a compatibility check as JSON. One that is not a [`Finding`] is returned whole.
+//! Converts the messages of a compatibility check to JSON. A message that does not parse as a [`Finding`] is returned
+//! unsplit.
 
 use chronik_registry_client::Finding;
 use serde_json::{Value, json};

@@ -58,7 +58,8 @@ pub(in crate::api) async fn schema(call: &Call) -> Outcome {
     }))
 }
 
-/// The version in a query parameter, also a soft-deleted one; by default the latest.
+/// Reads the version whose number is in the query parameter, even if it is soft-deleted. Without the parameter, reads
+/// the latest version.
 pub(super) async fn read(
     call: &Call,
     registry: &Registry,
@@ -107,7 +108,8 @@ pub(in crate::api) async fn register(call: &Call) -> Outcome {
     Ok(json!({ "id": id, "version": version }))
 }
 
-/// An external registry resolves references with the console's login, so the user's rights are checked here.
+/// Parses the new schema from the request body. The user's right to read its references is checked here, because an
+/// external registry resolves them with the console's login.
 fn definition(call: &Call) -> Result<Definition, ApiError> {
     let new: NewSchema = call.body()?;
     let mut subjects = new.references.iter().map(|reference| &reference.subject);

@@ -1,4 +1,4 @@
-//! A topic's unhealthy partitions, counted as the cluster's status counts them.
+//! Counts a topic's unhealthy partitions in the same way as the cluster status does.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,18 @@ use chronik_controller::acl::{AclOperation, Resource};
 use crate::api::Call;
 use crate::cluster::{Topics, Unavailable};
 
-/// A replica that a move is adding counts neither as missing nor towards the replication factor.
+/// The health counters of a topic. A replica that a move is adding counts neither as missing nor towards the
+/// replication factor.
 #[derive(Default)]
 pub(super) struct TopicHealth {
-    /// The lowest of the partitions.
+    /// The lowest replication factor among the partitions.
     pub(super) replication_factor: Option<usize>,
-    /// Includes the partitions whose leader does not respond: without a controller it stays the leader.
+    /// The number of offline partitions. It includes those whose leader does not respond, because without a controller
+    /// a failed leader is not replaced.
     pub(super) offline: usize,
-    /// Of the partitions with a leader.
+    /// The number of under-replicated partitions. Offline partitions are not counted.
     pub(super) under_replicated: usize,
-    /// Of the under-replicated partitions.
+    /// How many of the under-replicated partitions are below their minimum ISR.
     pub(super) under_min_isr: usize,
 }
 
@@ -47,8 +49,8 @@ impl TopicHealth {
     }
 }
 
-/// The moves and the minimum ISR of all topics, if one of `topics` lacks a replica in its ISR. Listing
-/// moves needs Describe on the cluster; the page is useful without them.
+/// Fetches the moves and the minimum ISR of all topics, but only if a partition of `topics` has a replica outside its
+/// ISR. Listing moves needs Describe on the cluster; without it the result is empty and the page still works.
 pub(super) async fn replica_details(
     call: &Call,
     topics: &Topics,

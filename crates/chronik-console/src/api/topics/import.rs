@@ -1,4 +1,4 @@
-//! Where a topic that is being imported comes from, and how recent it is.
+//! The source of a topic that is being imported, and how recent its data is.
 
 use chronik_client::IfMissing;
 use chronik_controller::acl::{AclOperation, Resource};
@@ -13,7 +13,7 @@ use crate::node::Report;
 struct Import {
     source: Option<Source>,
     newest_record_ms: Option<i64>,
-    /// The nodes know it only since their start.
+    /// The time since the last imported batch. A node knows only the batches since its own start.
     last_batch_ms_ago: Option<u64>,
     unavailable: Unavailable,
 }
@@ -25,7 +25,8 @@ struct Source {
 }
 
 impl Source {
-    /// A migration writes `CLUSTER/TOPIC_ID`, and a restore `backup/CLUSTER/TOPIC_ID/...`.
+    /// Parses the source setting. A migration writes `CLUSTER/TOPIC_ID`, and a restore writes
+    /// `backup/CLUSTER/TOPIC_ID/...`.
     fn parse(value: &str) -> Self {
         let (kind, cluster_id) = match value.split('/').collect::<Vec<_>>()[..] {
             ["backup", cluster, _, _, ..] => ("backup", cluster),

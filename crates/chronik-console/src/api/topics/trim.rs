@@ -1,4 +1,4 @@
-//! Deleting a topic's oldest records: a preview, and then exactly the offsets that it has shown.
+//! Deletes a topic's oldest records in two steps: a preview, and then the deletion up to exactly the previewed offsets.
 
 use chronik_client::{ClientError, IfMissing, TrimTarget};
 use chronik_controller::acl::{AclOperation, Resource};
@@ -97,7 +97,7 @@ pub(in crate::api) async fn preview_trim(call: &Call) -> Outcome {
     })
 }
 
-/// DeleteRecords would refuse the topic without a reason.
+/// Checks the cleanup policy in advance, because DeleteRecords would refuse the topic without giving a reason.
 async fn check_cleanup_policy(call: &Call) -> Result<(), ApiError> {
     let name = &call.topic;
     if !(call.user).may(AclOperation::DescribeConfigs, Resource::topic(name)) {
@@ -110,7 +110,7 @@ async fn check_cleanup_policy(call: &Call) -> Result<(), ApiError> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TrimRequest {
-    /// From the preview, so that a topic that was created again meanwhile loses nothing.
+    /// The topic id from the preview. It protects a topic that was deleted and created again since the preview.
     topic_id: Option<String>,
     items: Vec<NewStart>,
 }
@@ -131,7 +131,7 @@ struct Trimmed {
 pub(in crate::api) async fn trim(call: &Call) -> Outcome {
     let request: TrimRequest = call.body()?;
     let (name, client) = (&call.topic, &call.cluster.client);
-    // DeleteRecords takes -1 for all records.
+    // Negative offsets are refused, because DeleteRecords treats -1 as "delete all records".
     if request.items.iter().any(|item| item.offset < 0) {
         return Err(ApiError::invalid("an offset must be at least 0"));
     }

@@ -1,4 +1,4 @@
-//! What holds for any records of `_schemas` and any requests. The fuzz target `registry` includes this file.
+//! Properties that hold for any records of `_schemas` and any requests. The fuzz target `registry` includes this file.
 //!
 //! Each line of an input is one of:
 //!
@@ -73,7 +73,7 @@ fn send(state: &State, method: &[u8], rest: &[u8]) -> Outcome {
     outcome
 }
 
-/// Every version of every context.
+/// Lists every version in every context.
 fn list(state: &State) -> Value {
     let outcome = send(state, b"GET", b"/schemas?deleted=true&subjectPrefix=:*:");
     serde_json::from_slice(&outcome.body).expect("a listing is JSON")
@@ -85,7 +85,7 @@ fn append(state: &mut State, log: &mut Vec<Record>, record: Record) {
     log.push(record);
 }
 
-/// The state that a new leader loads once the cleaner has left the last value of each key.
+/// Returns the state that a new leader loads after compaction has kept only the last value of each key.
 fn compacted(log: &[Record]) -> State {
     let records = || (0..).zip(log);
     let last: BTreeMap<_, _> = records()

@@ -1,4 +1,4 @@
-//! What holds for any schema and payload. The fuzz target `schemas` includes this file.
+//! Properties that hold for any schema and payload. The fuzz target `schemas` includes this file.
 //!
 //! A form feed separates the parts of an input:
 //!
@@ -63,7 +63,8 @@ pub(crate) fn check(input: &[u8]) -> usize {
     encoded_count
 }
 
-/// Every text of a schema parses again, is a fixed point, and is compatible with the schema.
+/// Parses a schema, and checks that each of its printed forms parses again, prints the same, and is compatible with the
+/// schema.
 fn parse(format: Format, text: &str, imports: &[Import]) -> Option<Schema> {
     let schema = Schema::parse(format, text, imports).ok()?;
     let reparse = |text: &str| {
@@ -90,14 +91,15 @@ fn parse(format: Format, text: &str, imports: &[Import]) -> Option<Schema> {
     Some(schema)
 }
 
-/// Decoded text is JSON, and that of a valid payload survives encoding.
+/// Checks that a payload decodes to valid JSON, and that the JSON of a valid payload is unchanged by encoding and
+/// decoding it again.
 fn check_payload(schema: &Schema, payload: &[u8]) {
     let is_valid = schema.validate(payload).is_ok();
     let Ok(text) = schema.decode(payload) else {
         return;
     };
     Json::parse(&text).unwrap_or_else(|cause| panic!("{cause}, in the decoded {text}"));
-    // The text does not say which Protobuf message it is.
+    // The JSON does not name its Protobuf message type, so only the first message type can make the round trip.
     if is_valid && (schema.format() != Format::Protobuf || payload.starts_with(&[0])) {
         let encoded = schema.encode(&text, None);
         let encoded = encoded.unwrap_or_else(|cause| panic!("{cause}, in the decoded {text}"));
