@@ -1,10 +1,14 @@
-//! Which findings are open, and which of them the receiver knows.
+//! Tracks the open findings, and which of them have been sent to the alert receiver.
 //!
 //! ```text
-//! pending ── lasts for its delay ──► confirmed ── sent ──► announced ── absent for four rounds ──► ended ── sent ──► closed
+//! pending ── lasts for its delay ──► confirmed ── sent ──► announced ── absent for four rounds ──► ended ── sent ──►
+//! closed
 //! ```
-//! One node updates the ledger, and all copy it from each other, so any can take over without a controller. The later
-//! round of an entry wins. While nodes cannot reach each other, each sends: a duplicate is better than silence.
+//! One node updates the ledger, and the nodes fetch it from each other, so any node can take over without a controller.
+//! Of two
+//! versions of an entry, the one from the later round wins. While nodes cannot reach each other, each of them sends
+//! alerts,
+//! because a duplicate alert is better than a missing one.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +17,19 @@ use serde::{Deserialize, Serialize};
 use crate::finding::PER_CODE_MAX;
 use crate::{Finding, Severity, Subject, code, combine};
 
-/// A finding that is absent for fewer rounds may be moving to another node.
+/// A finding ends after it has been absent for this many rounds. During a shorter absence it may be moving to another
+/// node.
 const END_AFTER: u32 = 4;
-/// A closed entry is kept for this many rounds, so that it replaces the copies of other nodes.
+/// A closed entry is kept for this many rounds, so that it overrides the older versions that other nodes still hold.
 const CLOSED_KEPT: u64 = 120;
 const MUTES_MAX: usize = 1000;
-/// The longest mute. A replaced one is kept for as long, for the same reason as a closed entry.
+/// The maximum duration of a mute. A cancelled or shortened mute is kept for this long too, so that it overrides the
+/// older versions on other nodes.
 pub const MUTE_MS_MAX: i64 = 90 * 86_400_000;
-/// In a mute, it stands for every code.
+/// The code of a mute that matches every finding code.
 pub const ALL_CODES: &str = "all";
 
-/// Of the nodes that reach each other, the one with the least rank updates the ledger and sends.
+/// Among the nodes that can reach each other, the one with the lowest rank updates the ledger and sends the alerts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Rank {
     pub lacks_url: bool,
@@ -36,7 +42,7 @@ pub struct Rank {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Mute {
     pub code: String,
-    /// The name of a subject; `None` for all.
+    /// The name of the muted subject; `None` mutes all subjects.
     pub subject: Option<String>,
     pub set_ms: i64,
     pub until_ms: i64,
@@ -52,7 +58,7 @@ impl Mute {
     }
 }
 
-/// An open finding without its texts, which may name what a user must not see.
+/// An open finding without its texts, because they may contain names that the user is not authorized to see.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AlertStatus {
     pub code: String,
@@ -65,9 +71,11 @@ pub struct AlertStatus {
 pub struct Entry {
     pub finding: Finding,
     pub ended_ms: Option<i64>,
-    /// The worst severity that the receiver knows of; `None` again once it knows of the end.
+    /// The worst severity that was sent to the receiver. It is reset to `None` once the end of the finding has been
+    /// sent.
     pub announced: Option<Severity>,
-    /// For a message about its end: the code of another alert that its subject still has.
+    /// The code of another alert that is still open for the same subject. The message about the end of this finding
+    /// mentions it.
     #[serde(skip)]
     pub still_open: Option<String>,
     /// The worst severity that has lasted for the code's delay.
@@ -100,7 +108,7 @@ impl Entry {
     }
 }
 
-/// What a round has changed, for the log.
+/// The findings that started or ended in a round, which the caller logs.
 #[derive(Debug, Default)]
 pub struct Changes {
     pub started: Vec<Finding>,
@@ -109,16 +117,17 @@ pub struct Changes {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Ledger {
-    /// Rises with each change.
+    /// Increases with each change to the ledger.
     round: u64,
     entries: Vec<Entry>,
     mutes: Vec<Mute>,
-    /// The receiver has asked for a pause until then.
+    /// The time until which the receiver has requested a pause in sending.
     pub paused_until_ms: i64,
 }
 
 impl Ledger {
-    /// Takes the findings of a round. One that is absent ends only if it `was_checked`.
+    /// Applies the findings of one round. An open finding that is missing from `findings` ends only if `was_checked`
+    /// returns true for it.
     pub fn update(
         &mut self,
         now_ms: i64,
@@ -137,7 +146,7 @@ impl Ledger {
         let mut changes = Changes::default();
         for entry in self.entries.iter_mut().filter(|entry| !entry.is_closed) {
             entry.round = self.round;
-            // An alert that has become a note is over.
+            // An alert ends when its severity drops to a note.
             match found
                 .remove(&entry.finding.key())
                 .filter(|it| it.severity < Severity::Note || !entry.is_alert())
@@ -160,7 +169,8 @@ impl Ledger {
                 None if entry.ended_ms.is_some()
                     || (entry.confirmed.is_some() && !was_checked(&entry.finding)) => {}
                 None => {
-                    // A fault that shows in most rounds is confirmed in the end.
+                    // A miss decrements `seen` instead of resetting it, so that a fault that appears in most rounds is
+                    // eventually confirmed.
                     (entry.seen, entry.missed) = (entry.seen.saturating_sub(1), entry.missed + 1);
                     if entry.missed >= END_AFTER {
                         entry.ended_ms = Some(now_ms);
@@ -175,7 +185,8 @@ impl Ledger {
                 && entry.announced.is_none()
                 && (!entry.is_alert() || is_muted);
         }
-        // What a dead node causes may show a round later, and belongs in the same message.
+        // The consequences of a dead node may appear one round later. They are confirmed a round early, so that they go
+        // into the same message.
         let early = self
             .entries
             .iter()
@@ -235,7 +246,7 @@ impl Ledger {
         self.mutes.truncate(MUTES_MAX);
     }
 
-    /// Takes over what is newer in another node's copy.
+    /// Merges another node's ledger into this one, keeping the newer version of each entry and mute.
     pub fn merge(&mut self, now_ms: i64, other: Self) {
         let mut entries = BTreeMap::<_, Entry>::new();
         for entry in self.entries.drain(..).chain(other.entries) {
@@ -311,7 +322,7 @@ impl Ledger {
         self.mutes.iter().filter(move |mute| mute.until_ms > now_ms)
     }
 
-    /// The starts and the ends that the receiver has to be told.
+    /// Returns the entries whose start or end has yet to be sent to the receiver.
     pub fn unsent(&self, now_ms: i64) -> Vec<Entry> {
         let is_news = |entry: &&Entry| {
             let has_changed = entry.announced != entry.confirmed
@@ -334,7 +345,7 @@ impl Ledger {
             .collect()
     }
 
-    /// The receiver has accepted these, which [`Self::unsent`] returned.
+    /// Records that the receiver has accepted `sent`, the entries that [`Self::unsent`] returned.
     pub fn mark_sent(&mut self, sent: &[Entry]) {
         self.round += 1;
         let sent: BTreeMap<_, _> = sent
@@ -350,7 +361,7 @@ impl Ledger {
         }
     }
 
-    /// Without a receiver, an end waits for no message.
+    /// Closes the ended entries without sending a message, for a node that has no receiver.
     pub fn close_ended(&mut self) {
         for entry in &mut self.entries {
             entry.is_closed = entry.ended_ms.is_some();
@@ -373,7 +384,7 @@ impl Ledger {
         self.round
     }
 
-    /// Differs after each change that should outlast a restart.
+    /// Returns a value that differs after each change that should survive a restart.
     pub fn milestones(&self) -> impl PartialEq + use<> {
         let entries = self
             .entries

@@ -1,4 +1,4 @@
-//! What is wrong with a cluster or its clients, and the alerts about it.
+//! Detects problems in a cluster or its clients, and builds the alerts about them.
 //!
 //! ```text
 //! samples ─► groups, faults, disk, nodes ─► findings ─► ledger ─► message
@@ -25,24 +25,24 @@ pub use finding::{Finding, Severity, Subject, combine, limit_per_code};
 /// The time of a round.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// By the wall clock.
+    /// The wall-clock time in milliseconds.
     pub ms: i64,
     /// The length of a round.
     pub interval_ms: i64,
 }
 
 impl Now {
-    /// The length of some rounds, in milliseconds.
+    /// The length of `count` rounds, in milliseconds.
     pub const fn rounds(self, count: i64) -> i64 {
         self.interval_ms.saturating_mul(count)
     }
 
-    /// The milliseconds that have passed since a time.
+    /// The milliseconds that have passed since `earlier_ms`.
     pub const fn since(self, earlier_ms: i64) -> i64 {
         self.ms.saturating_sub(earlier_ms)
     }
 
-    /// Whether a time is less than some rounds ago.
+    /// Whether `of_ms` is less than `rounds` rounds ago.
     pub const fn is_within(self, rounds: i64, of_ms: i64) -> bool {
         self.since(of_ms) < self.rounds(rounds)
     }

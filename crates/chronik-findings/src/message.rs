@@ -9,19 +9,19 @@ use crate::ledger::Entry;
 use crate::text::span;
 use crate::{Finding, Severity};
 
-/// What the receiver expects.
+/// The body format that the receiver expects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
-    /// The text for chats, and each finding as an object.
+    /// The text for chat services, and each finding as a JSON object.
     Json,
-    /// Only the text, because some chats refuse other keys.
+    /// Only the text, because some chat services reject other JSON keys.
     Slack,
     /// Plain text.
     Ntfy,
 }
 
 impl Format {
-    /// By `chronik.alerts.format`, or else by the URL.
+    /// Chooses the format from `chronik.alerts.format`, or else from the URL.
     pub fn of(setting: &str, host: &str, url: &str) -> Self {
         match setting {
             "json" => Self::Json,
@@ -53,12 +53,12 @@ struct Alert<'a> {
     finding: &'a Finding,
 }
 
-/// What all messages of a node have in common.
+/// The parameters that all messages from one node share.
 pub struct Sender<'a> {
     pub format: Format,
     pub cluster: &'a str,
     pub node: i32,
-    /// For the text.
+    /// The maximum size of a message's text.
     pub bytes_max: usize,
 }
 
@@ -83,8 +83,8 @@ impl Sender<'_> {
         )
     }
 
-    /// One message. It takes the first finding of each code in full, and counts further ones that do not fit. Codes for
-    /// which it has no room are removed from `entries`, and wait for the next message.
+    /// Builds one message. It contains the first finding of each code in full, and only a count of the further findings
+    /// that do not fit. Codes that do not fit at all are removed from `entries`, and are left for the next message.
     pub fn message(&self, entries: &mut Vec<Entry>) -> Message {
         const FRAME_BYTES: usize = 250;
         entries.sort_by_key(|entry| (entry.ended_ms.is_some(), entry.finding.severity));
@@ -122,7 +122,8 @@ impl Sender<'_> {
         self.wrap(&text, status(is_firing), entries)
     }
 
-    /// Slack reads `<…>` as a mention or a link. Mattermost and Discord read `@name` and `[…](…)`, which a zero-width space breaks.
+    /// Escapes mentions and links. Slack interprets `<…>` as a mention or a link. Mattermost and Discord interpret
+    /// `@name` and `[…](…)`, which an inserted zero-width space prevents.
     fn escape(&self, text: &str) -> String {
         if self.format == Format::Ntfy {
             return text.to_owned();
@@ -160,7 +161,7 @@ impl Sender<'_> {
                 json!({ "version": 1, "text": text, "status": overall, "cluster": self.cluster, "node": self.node, "alerts": alerts.collect::<Vec<_>>() })
             }
         };
-        // The same JSON, also for a receiver that posts the whole body to a chat.
+        // These escapes leave the JSON value unchanged, and protect a receiver that posts the raw body to a chat.
         let body = body
             .to_string()
             .replace('<', "\\u003c")

@@ -11,7 +11,7 @@ use crate::{Finding, Now, Subject, code};
 
 const DAY_MS: i64 = 86_400_000;
 
-/// Judges a certificate by the start and the end of its validity.
+/// Returns a finding if a certificate has expired or expires soon, given the start and the end of its validity.
 pub fn certificate(
     now: Now,
     node: NodeId,
@@ -58,14 +58,15 @@ pub fn certificate(
     }
 }
 
-/// The advertised addresses of one listener on the nodes that serve.
+/// The advertised addresses of one listener on the nodes that are serving.
 pub struct Advertised<'a> {
     pub listener: &'a str,
     pub addresses: Vec<(NodeId, String)>,
 }
 
 impl Advertised<'_> {
-    /// Whether `node` shares its address with later nodes, and with no earlier one.
+    /// Returns a finding if other nodes advertise the same address as `node`, and `node` is the first of them in the
+    /// list.
     pub fn duplicate(&self, node: NodeId) -> Option<Finding> {
         let (_, own) = self.addresses.iter().find(|(id, _)| *id == node)?;
         let sharing: Vec<_> = self
@@ -81,7 +82,8 @@ impl Advertised<'_> {
         })
     }
 
-    /// A node in a container may reach no advertised address, or all but its own. So only a minority of others counts.
+    /// Returns findings for the other nodes that `from` cannot connect to, but only if a minority of the addresses
+    /// failed. A node in a container may be unable to reach any advertised address, or just its own.
     pub fn unreachable(&self, from: NodeId, failures: &[(NodeId, String)]) -> Vec<Finding> {
         let findings = self.addresses.iter().filter(|(id, _)| *id != from && failures.len() * 2 < self.addresses.len()).filter_map(|(id, address)| {
             let (_, error) = failures.iter().find(|(failed, _)| failed == id)?;
@@ -127,7 +129,7 @@ pub fn unclean_elections(now: Now, events: &Events) -> Vec<Finding> {
     findings.collect()
 }
 
-/// Whether a partition has too many of the records of a topic with so many partitions.
+/// Whether a partition with `records` records holds too large a share of its topic's `topic_records`.
 pub const fn is_hot(records: i64, of_topic: i64, partitions: usize) -> bool {
     partitions >= 3 && records >= 1000 && records / 7 >= of_topic / 10
 }

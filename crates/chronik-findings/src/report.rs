@@ -1,4 +1,5 @@
-//! The JSON in DescribeDiagnostics and AlterAlerts, and in a node's file. Later releases only add keys that have a default.
+//! The JSON in DescribeDiagnostics and AlterAlerts, and in a node's diagnostics file. Later releases may only add keys
+//! that have a default.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -9,26 +10,27 @@ use crate::events::{Event, Events};
 use crate::groups::{LogFacts, Loss, Position};
 use crate::ledger::{AlertStatus, Ledger, Mute, Rank};
 
-/// What a node is asked for.
+/// A DescribeDiagnostics query to a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Query {
-    /// [`Findings`], of one group or of everything.
+    /// Returns the [`Findings`] of one group, or all findings.
     Findings { group: Option<String> },
-    /// [`Clients`] of some topics, or all.
+    /// Returns the [`Clients`] of the given topics, or of all topics.
     Clients { topics: Option<Vec<String>> },
-    /// [`History`].
+    /// Returns a [`History`].
     Events { since_ms: i64 },
-    /// Between nodes: [`Watch`].
+    /// Sent between nodes. Returns a [`Watch`].
     Watch,
-    /// Between nodes: [`Logs`] for positions by topic.
+    /// Sent between nodes. Returns the [`Logs`] for the given positions, which are grouped by topic.
     Logs(Vec<(String, Vec<Position>)>),
 }
 
-/// In the order of the query; `None` where the node does not lead.
+/// The results in the order of the query; `None` for a partition that the node does not lead.
 pub type Logs = Vec<Option<LogFacts>>;
 
-/// What a node is asked to do. The response is a list of [`Delivery`] after a test, and otherwise empty.
+/// An AlterAlerts request to a node. The response to a test is a list of [`Delivery`], and the other responses are
+/// empty.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
@@ -48,28 +50,28 @@ pub struct Delivery {
     pub error: Option<String>,
 }
 
-/// What a node has found, as far as the user may know it.
+/// The findings of a node that the user is authorized to see.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Findings {
     pub findings: Vec<Finding>,
-    /// Of the group that was asked for.
+    /// The losses of the queried group.
     pub losses: Vec<Loss>,
-    /// Also of the findings of other nodes.
+    /// The alerts, including those for the findings of other nodes.
     pub alerts: Vec<AlertStatus>,
-    /// How current `alerts` is.
+    /// The ledger round that `alerts` comes from, which shows how current the list is.
     pub ledger_round: u64,
     pub mutes: Vec<Mute>,
     pub has_url: bool,
-    /// Whether the node has run for long enough to find again what it had found before its start.
+    /// Whether the node has run long enough to detect again the findings that it had before its restart.
     pub is_warm: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Clients {
     pub clients: Vec<ClientUse>,
-    /// Clients beyond the limit of a report.
+    /// The number of clients that were omitted because of the report's limit.
     pub left_out: usize,
-    /// Since when the node remembers every client.
+    /// The length of the period for which the node remembers every client.
     pub watched_ms: u64,
     /// Whether the user may see only its own clients.
     pub only_own: bool,
@@ -78,9 +80,9 @@ pub struct Clients {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct History {
     pub events: Vec<Event>,
-    /// The kinds of which older events in that time were dropped.
+    /// The event kinds for which older events of the queried period were dropped.
     pub incomplete: Vec<String>,
-    /// The events that the user may not see.
+    /// The number of events that the user is not authorized to see.
     pub hidden: usize,
 }
 
@@ -90,7 +92,7 @@ pub struct Watch {
     pub ledger: Ledger,
 }
 
-/// The file in the data directory.
+/// The contents of the diagnostics file in the data directory.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Stored {
     pub version: u32,

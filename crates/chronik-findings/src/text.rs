@@ -1,4 +1,4 @@
-//! Names that clients chose, and spans of time, inside sentences whose commands stand in backticks.
+//! Formats client-chosen names and time spans for use in sentences that quote commands in backticks.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use chronik_types::words::{self, shell_word};
 
 const CHARS_MAX: usize = 255;
 
-/// Cuts a text, and escapes its backticks, control characters and invisible characters.
+/// Truncates a text, and escapes its backticks, control characters and invisible characters.
 pub fn plain(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars().take(CHARS_MAX) {
@@ -19,7 +19,7 @@ pub fn plain(text: &str) -> String {
     escaped
 }
 
-/// A name as an argument of a command, or a placeholder if it cannot be pasted.
+/// Quotes a name as a command argument, or returns a placeholder if the name cannot be pasted safely.
 pub fn argument(name: &str) -> String {
     if plain(name) == name && !name.starts_with('-') {
         shell_word(name)
@@ -33,7 +33,7 @@ pub fn cut(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max).collect()
 }
 
-/// A span in milliseconds for people.
+/// Formats a span of milliseconds in human-readable form.
 pub fn span(ms: i64) -> String {
     match ms.saturating_add(3_600_000) / 86_400_000 {
         days @ 3.. => format!("{days} days"),
@@ -46,7 +46,7 @@ pub fn records(count: i64) -> String {
     words::counted(count.try_into().unwrap_or(0), "record")
 }
 
-/// What follows the first of some partitions.
+/// The suffix " and N other partitions", which follows the first partition of a list.
 pub(crate) fn and_others(count: usize) -> String {
     if count == 0 {
         String::new()

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use crate::Invalid;
 
 const MAGIC: &[u8] = b"Obj\x01";
-/// Readers search for it only to split a file, and a file has one block.
+/// The sync marker. It can be a constant, because readers search for it only to split a file, and a file has only one
+/// block.
 const SYNC: &[u8; 16] = b"\xc4\x1f\x9b\x07chronik\x8e\x52\xd3\x6a\xf1";
 const SCHEMA: &str = "avro.schema";
 
@@ -27,13 +28,13 @@ impl Writer {
         self.0.extend_from_slice(bytes.as_ref());
     }
 
-    /// The branch of `["null", T]` that has a value, which follows.
+    /// Writes the index of the non-null branch of `["null", T]`. The caller then writes the value.
     pub(crate) fn present(&mut self) -> &mut Self {
         self.long(1);
         self
     }
 
-    /// An array or a map.
+    /// Writes an array or a map.
     pub(crate) fn array<T>(
         &mut self,
         items: impl ExactSizeIterator<Item = T>,
@@ -74,12 +75,12 @@ impl<'a> Reader<'a> {
         Err(foreign())
     }
 
-    /// A number that must fit `T`.
+    /// Reads a number, which must fit in `T`.
     pub(crate) fn number<T: TryFrom<i64>>(&mut self) -> Result<T, Invalid> {
         T::try_from(self.long()?).map_err(|_| foreign())
     }
 
-    /// A number that is the same in every file.
+    /// Reads a number that is the same in every file, and fails unless it equals `value`.
     pub(crate) fn constant(&mut self, value: i64) -> Result<&mut Self, Invalid> {
         match self.long()? == value {
             true => Ok(self),
@@ -87,7 +88,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// As [`Writer::present`].
+    /// Reads the branch index that [`Writer::present`] writes.
     pub(crate) fn present(&mut self) -> Result<&mut Self, Invalid> {
         self.constant(1)
     }
@@ -101,7 +102,7 @@ impl<'a> Reader<'a> {
         str::from_utf8(self.bytes()?).map_err(|_| foreign())
     }
 
-    /// Each item must take at least one byte.
+    /// Reads an array or a map. Each item must take at least one byte.
     pub(crate) fn array<T>(
         &mut self,
         mut read: impl FnMut(&mut Self) -> Result<T, Invalid>,
@@ -142,8 +143,8 @@ pub(crate) fn encode<T>(
     file.0.into()
 }
 
-/// Fails unless the file has this very schema, and at least one record: a file cut after its header must not
-/// read as a table without files.
+/// Fails unless the file has exactly this schema and at least one record, because a file that is truncated after its
+/// header must not be read as a table without files.
 pub(crate) fn decode<T>(
     bytes: &[u8],
     schema: &str,

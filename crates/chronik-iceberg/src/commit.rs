@@ -1,7 +1,8 @@
 //! Derives a table's next version, and the files that it needs.
 //!
-//! Small files share one manifest, which each commit writes again. Full ones have manifests of a bounded
-//! size, of which a commit writes at most one. So a commit's cost does not grow with the table, but for its manifest list.
+//! Small files share one manifest, which each commit rewrites. Full-size files are listed in manifests of a bounded
+//! size, and a commit writes at most one of those manifests. So the cost of a commit does not grow with the table,
+//! except for its manifest list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +14,14 @@ use crate::{Metadata, Snapshot, names};
 
 const FULL_MANIFEST_ENTRIES_MAX: i64 = 1_000;
 
-/// The manifests of the current snapshot, as far as a commit needs them.
+/// The parts of the current snapshot's manifests that a commit needs.
 #[derive(Clone, Debug, Default)]
 pub struct Current {
     pub manifests: Vec<Listed>,
     /// The live entries of [`Current::small_manifest`], from the oldest records to the newest.
     pub small_files: Vec<Entry>,
-    /// The manifest of full files that the commit changes, with its live entries: the one that loses files, or else
-    /// [`Current::open_manifest`]. Without it a full file gets a new manifest.
+    /// The manifest of full-size files that the commit changes, with its live entries. It is the manifest from which
+    /// files are removed, or else [`Current::open_manifest`]. If this is `None`, a full-size file gets a new manifest.
     pub full: Option<(Listed, Vec<Entry>)>,
 }
 
@@ -28,14 +29,14 @@ pub struct Current {
 #[derive(Debug)]
 pub struct Change {
     pub adds: Option<DataFile>,
-    /// The paths of entries in [`Current`].
+    /// The paths of the files to remove, which must be entries in [`Current`].
     pub removes: BTreeSet<String>,
 }
 
 /// A version that is not stored yet.
 #[derive(Debug)]
 pub struct Commit {
-    /// To store first, each with its key below the table's location.
+    /// The files to store before the metadata, each with its key relative to the table's location.
     pub files: Vec<(String, Bytes)>,
     pub metadata: Metadata,
 }
@@ -45,7 +46,7 @@ impl Current {
         manifests.iter().find(|one| one.has_small_files())
     }
 
-    /// The manifest of full files that has room for another.
+    /// A manifest of full-size files that can take another entry.
     pub fn open_manifest(manifests: &[Listed]) -> Option<&Listed> {
         let mut full = manifests.iter().filter(|one| !one.has_small_files());
         full.find(|one| one.live_files() < FULL_MANIFEST_ENTRIES_MAX)
@@ -70,7 +71,7 @@ impl Change {
 }
 
 impl Commit {
-    /// The next version with the rows of `base`.
+    /// Creates the next version, with the same rows as `base`.
     pub fn new(mut base: Metadata, now_ms: i64) -> Self {
         base.version += 1;
         base.last_updated_ms = now_ms.max(base.last_updated_ms.saturating_add(1));
@@ -80,7 +81,7 @@ impl Commit {
         }
     }
 
-    /// The next version with a new snapshot. `random` makes its id and its files' names unique.
+    /// Creates the next version with a new snapshot. `random` makes the snapshot's id and its file names unique.
     pub fn with_change(
         base: Metadata,
         current: Current,
@@ -112,7 +113,7 @@ impl Commit {
             entry.status = Status::Existing;
             if change.removes.contains(&entry.path) {
                 (entry.status, entry.snapshot_id) = (Status::Deleted, next.id());
-                // They are values of rows, which may have been erased.
+                // The bounds are values from rows, which may have been erased.
                 entry.statistics.lower_bounds.clear();
                 entry.statistics.upper_bounds.clear();
                 removed.push(entry.clone());
@@ -123,7 +124,8 @@ impl Commit {
         match added {
             Some(added) if is_full => full_files.push(added),
             Some(added) if removed.is_empty() => small_files.push(added),
-            // The rest of a full file has the oldest records.
+            // A replacement goes where the replaced small files were. The remainder of a full-size file goes first,
+            // because it has the oldest records.
             Some(added) => {
                 let replaced = small_files.iter().rposition(|entry| !entry.is_live());
                 small_files.insert(replaced.map_or(0, |last| last + 1), added);
@@ -151,7 +153,7 @@ struct NextSnapshot {
 }
 
 impl NextSnapshot {
-    /// Positive, and exact in the readers that parse JSON numbers as doubles.
+    /// The snapshot id. It is positive, and small enough to stay exact in readers that parse JSON numbers as doubles.
     fn id(&self) -> i64 {
         (self.random >> 11).cast_signed().max(1)
     }
@@ -161,7 +163,7 @@ impl NextSnapshot {
         parent.map_or(0, |parent| parent.sequence_number) + 1
     }
 
-    /// Returns its URL.
+    /// Adds a file to the commit, and returns the file's URL.
     fn add_file(&mut self, folder: &str, ending: &str, bytes: Bytes) -> String {
         let metadata = &self.commit.metadata;
         let key = names::file(folder, metadata.version, self.random, ending);
@@ -205,7 +207,7 @@ impl NextSnapshot {
     }
 }
 
-/// Readers answer `count(*)` from the totals.
+/// Builds a snapshot's summary. Readers compute `count(*)` from its totals.
 fn summary(
     parent: Option<&Snapshot>,
     added: &[Entry],

@@ -1,6 +1,7 @@
 //! Writes rows as a Parquet file in memory.
 //!
-//! Keeps: every field has its Iceberg id. Beside the file, it holds one row group and no reference to its input.
+//! Keeps: every field has its Iceberg id. Apart from the file itself, the writer holds one row group and no reference
+//! to its input.
 
 mod column;
 mod layout;
@@ -26,38 +27,38 @@ use crate::{Invalid, Schema};
 
 pub use self::selection::Selection;
 
-/// A longer string is cut for its bounds.
+/// A longer string is truncated when it is used as a lower or upper bound.
 const BOUND_BYTES_MAX: usize = 32;
-/// What the library keeps of each column of an encoded row group, until the file ends.
+/// The memory that the Parquet library keeps for each column of an encoded row group until the file is finished.
 const CHUNK_METADATA_BYTES: usize = 600;
-/// The memory of a row group before it is encoded.
+/// The in-memory size at which a row group is encoded.
 const ROW_GROUP_BYTES: usize = 16 << 20;
-/// Manifests have statistics for this many columns, as Iceberg's own writers do.
+/// Manifests hold statistics for at most this many columns, as with Iceberg's own writers.
 const STATISTICS_COLUMNS_MAX: usize = 100;
 
-/// The value of a column or of a part of it.
+/// The value of a column, or of a nested part of a column.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Value<'a> {
     Null,
     Boolean(bool),
-    /// Also a date.
+    /// An int or a date.
     Int(i32),
-    /// Also a timestamp.
+    /// A long or a timestamp.
     Long(i64),
     Double(f64),
-    /// Without its scale.
+    /// The unscaled value of a decimal.
     Decimal(i128),
-    /// Also a string, which must be UTF-8.
+    /// Binary data, or a string, which must be UTF-8.
     Bytes(Cow<'a, [u8]>),
-    /// The fields in their order; those that are left out at the end are null.
+    /// The fields in schema order. Omitted trailing fields are null.
     Struct(Vec<Value<'a>>),
     List(Vec<Value<'a>>),
     /// Keys and values.
     Map(Vec<[Value<'a>; 2]>),
 }
 
-/// Reserved once a file has a full row group. glibc maps a block of this size by itself, so unused pages cost
-/// nothing, while a buffer that doubles would leave its former blocks in the heap.
+/// The capacity that is reserved once a file has a full row group. glibc allocates a block of this size with its own
+/// `mmap`, so unused pages cost nothing, whereas a buffer that doubles would leave its old blocks in the heap.
 const LARGE_FILE_BYTES: usize = 48 << 20;
 
 /// A whole Parquet file.
@@ -67,7 +68,7 @@ pub struct DataFile {
     pub statistics: Statistics,
 }
 
-/// A file that takes rows. It must be dropped after an error.
+/// Builds a file from rows. The writer must be dropped after an error.
 pub struct FileWriter {
     layout: Layout,
     group: RowGroup,
@@ -110,7 +111,8 @@ impl FileWriter {
         self.file.bytes_written()
     }
 
-    /// The same with the rows that are not encoded yet, which is usually more than the file will have.
+    /// The size of the encoded row groups plus that of the rows not yet encoded. This is usually more than the size of
+    /// the finished file.
     pub fn held_bytes(&self) -> usize {
         let chunks = self.file.flushed_row_groups().len() * self.layout.leaves.len();
         self.encoded_bytes() + self.group.bytes + chunks * CHUNK_METADATA_BYTES
@@ -219,7 +221,8 @@ impl RowGroup {
     }
 }
 
-/// Null counts of top-level columns, and bounds of strings and of those that Parquet stores as integers.
+/// Collects the null counts of top-level columns, and the bounds of string columns and of columns that Parquet stores
+/// as integers.
 fn statistics(layout: &Layout, groups: &[RowGroupMetaData]) -> Statistics {
     let mut all = Statistics {
         rows: groups.iter().map(RowGroupMetaData::num_rows).sum(),
@@ -246,7 +249,8 @@ fn statistics(layout: &Layout, groups: &[RowGroupMetaData]) -> Statistics {
                 .iter()
                 .filter_map(|chunk| chunk.max_bytes_opt())
                 .max();
-            // The library keeps a whole string that no shorter one exceeds.
+            // The Parquet library leaves a string untruncated if no shorter string is greater. The bounds are omitted
+            // in that case.
             if let Some((lower, upper)) = lower
                 .zip(upper)
                 .filter(|(_, upper)| upper.len() <= BOUND_BYTES_MAX)

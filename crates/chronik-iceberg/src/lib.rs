@@ -3,7 +3,7 @@
 //! ```text
 //! metadata/v<N>.metadata.json ─► manifests/*-list.avro ─► manifests/*-{small,full}.avro ─► data/*.parquet
 //! ```
-//! It reads only what it has written. Decision 0049 says why it is not the `iceberg` crate.
+//! This crate reads only files that it has written. Decision 0049 explains why the `iceberg` crate is not used.
 //! Absent: partitions, sort orders, delete files, branches and tags.
 
 mod avro;
@@ -22,7 +22,7 @@ pub use merge_plan::files_to_merge;
 pub use metadata::{Format, Metadata, Snapshot};
 pub use schema::{Field, Nested, Primitive, Schema, Type};
 
-/// A file is damaged, or is not what this release writes.
+/// A file is damaged, or is not in the form that this release writes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Invalid(String);
 

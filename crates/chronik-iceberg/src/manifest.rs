@@ -1,6 +1,6 @@
 //! Manifests, which list data files, and manifest lists, which list the manifests of a snapshot.
 //!
-//! The text of both Avro schemas is part of the stored format: a file with another one is refused.
+//! The text of both Avro schemas is part of the stored format: a file with a different schema text is rejected.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -33,9 +33,9 @@ pub enum Status {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
     pub status: Status,
-    /// The snapshot that added or deleted it.
+    /// The snapshot that added or deleted the file.
     pub snapshot_id: i64,
-    /// That of the snapshot that added it, also in a later manifest.
+    /// The sequence number of the snapshot that added the file. It stays the same in later manifests.
     pub sequence_number: i64,
     /// An absolute URL.
     pub path: String,
@@ -43,12 +43,12 @@ pub struct Entry {
     pub statistics: Statistics,
 }
 
-/// What lets a reader skip a file, by the ids of top-level columns.
+/// The statistics that let a reader skip a file, keyed by the ids of top-level columns.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Statistics {
     pub rows: i64,
     pub nulls: BTreeMap<i32, i64>,
-    /// In Iceberg's serialization of single values.
+    /// The bounds, in Iceberg's single-value serialization.
     pub lower_bounds: BTreeMap<i32, Vec<u8>>,
     pub upper_bounds: BTreeMap<i32, Vec<u8>>,
 }
@@ -62,9 +62,9 @@ pub struct Listed {
     pub sequence_number: i64,
     pub min_sequence_number: i64,
     pub snapshot_id: i64,
-    /// The added, the existing and the deleted ones.
+    /// The numbers of added, existing and deleted files.
     pub files: [i32; 3],
-    /// As `files`.
+    /// The numbers of rows in the added, existing and deleted files.
     pub rows: [i64; 3],
 }
 
@@ -85,7 +85,7 @@ impl Entry {
         let statistics = &self.statistics;
         w.long(statistics.rows);
         w.long(self.bytes);
-        // A top-level column has one value in each row.
+        // The value count equals the row count, because a top-level column has one value in each row.
         w.present().array(statistics.nulls.keys(), |w, id| {
             w.long((*id).into());
             w.long(statistics.rows);
@@ -139,7 +139,7 @@ impl Entry {
 }
 
 impl Statistics {
-    /// Those of a column of longs or timestamps; `None` if all its values are null.
+    /// The lower and upper bounds of a long or timestamp column. Returns `None` if all its values are null.
     pub fn long_bounds(&self, id: i32) -> Option<RangeInclusive<i64>> {
         let [lower, upper] = [&self.lower_bounds, &self.upper_bounds]
             .map(|bounds| Some(i64::from_le_bytes(bounds.get(&id)?[..].try_into().ok()?)));
@@ -148,7 +148,7 @@ impl Statistics {
 }
 
 impl Listed {
-    /// Whether it is the one manifest that has the table's small files.
+    /// Whether this is the one manifest that lists the table's small files.
     pub fn has_small_files(&self) -> bool {
         self.path.ends_with(names::SMALL_MANIFEST)
     }
@@ -171,7 +171,7 @@ impl Listed {
         for number in numbers.into_iter().chain(counts) {
             w.long(number);
         }
-        // No summaries of partitions.
+        // The list of partition summaries is empty.
         w.present().long(0);
     }
 

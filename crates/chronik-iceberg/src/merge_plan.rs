@@ -1,18 +1,18 @@
 //! Chooses the small files to merge.
 //!
-//! A merge at least triples the rows of each file in it, or makes a full file. So a byte is written again only
-//! a few times, and the small files grow with the logarithm of the commits.
+//! The result of a merge has at least three times the rows of each input file, or is a full-size file. So a byte is
+//! rewritten only a few times, and the number of small files grows with the logarithm of the number of commits.
 
 use std::ops::Range;
 
 use crate::manifest::{Entry, SMALL_FILE_BYTES};
 
 const RUN_FILES_MIN: usize = 8;
-/// Bounds the requests and the time of one merge.
+/// Limits the number of requests and the duration of one merge.
 const MERGE_FILES_MAX: usize = 64;
 
-/// The longest run of the newest files in which none has over a third of the rows, up to the file that makes the
-/// result full. `small_files` is in the order of arrival.
+/// Returns the longest run of the newest files in which no file has more than a third of the rows. The run is cut after
+/// the file with which the result reaches full size. `small_files` is in order of arrival.
 pub fn files_to_merge(small_files: &[Entry]) -> Option<Range<usize>> {
     let (mut rows, mut largest, mut start) = (0_i64, 0, None);
     for (index, entry) in small_files.iter().enumerate().rev().take(MERGE_FILES_MAX) {

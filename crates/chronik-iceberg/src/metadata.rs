@@ -1,6 +1,6 @@
 //! One version of a table: its `metadata.json`.
 //!
-//! Keeps: a version's number is its last sequence number or greater, and times never go back.
+//! Keeps: a version's number is at least its last sequence number, and timestamps never decrease.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,14 @@ use serde_json::{Value, json};
 
 use crate::{Invalid, Schema};
 
-/// The property with the version's number, which shows a file that was copied or that another program has derived.
+/// The property that holds the version's number. A mismatch reveals a file that was copied, or that another program has
+/// derived.
 const VERSION: &str = "chronik.version";
-/// The property with the version of what Chronik adds to Iceberg's format: names, properties and Avro schemas.
+/// The property that holds the version of Chronik's additions to the Iceberg format: names, properties and Avro
+/// schemas.
 const FORMAT: &str = "chronik.format";
 
-/// Iceberg's ids of partition fields begin after it.
+/// Iceberg's partition field ids begin after this id.
 const NO_PARTITION_ID: i32 = 999;
 
 /// The value of `chronik.format`.
@@ -22,7 +24,7 @@ const NO_PARTITION_ID: i32 = 999;
 pub enum Format {
     #[default]
     V1 = 1,
-    /// Has further `kafka_` columns, which a writer of format 1 would leave null.
+    /// Has additional `kafka_` columns, which a writer of format 1 would leave null.
     V2 = 2,
 }
 
@@ -37,14 +39,14 @@ pub struct Metadata {
     pub table_uuid: String,
     location: String,
     pub(crate) last_updated_ms: i64,
-    /// The last one is the current one.
+    /// The last schema is the current one.
     schemas: Vec<Schema>,
     pub properties: BTreeMap<String, String>,
-    /// The last one is the current one.
+    /// The last snapshot is the current one.
     pub(crate) snapshots: Vec<Snapshot>,
 }
 
-/// The rows of a table at one time.
+/// The rows of a table at one point in time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Snapshot {
@@ -60,7 +62,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// A number in the summary, such as `total-records`; 0 if it has none.
+    /// Returns a number from the summary, such as `total-records`, or 0 if it is missing.
     pub fn count(&self, name: &str) -> i64 {
         let count = self.summary.get(name).and_then(|text| text.parse().ok());
         count.unwrap_or(0)
@@ -68,7 +70,7 @@ impl Snapshot {
 }
 
 impl Metadata {
-    /// A table before its first commit. `location` has no `/` at its end.
+    /// Creates the metadata of a table before its first commit. `location` must not end with `/`.
     pub fn new(location: &str, uuid: [u8; 16], schema: Schema) -> Self {
         let mut table_uuid = format!("{:032x}", u128::from_be_bytes(uuid));
         for position in [8, 13, 18, 23] {
@@ -111,7 +113,8 @@ impl Metadata {
         self.to_json().to_string().into_bytes()
     }
 
-    /// Adds the members that Iceberg requires, all of which follow from the others.
+    /// Converts the metadata to JSON, adding the members that Iceberg requires. All of those are derived from the
+    /// stored fields.
     pub fn to_json(&self) -> Value {
         let mut file = serde_json::to_value(self).expect("metadata has only text as keys");
         file["properties"][FORMAT] = (self.format as u8).to_string().into();
@@ -154,7 +157,7 @@ impl Metadata {
         self.version
     }
 
-    /// The URL that all its paths begin with.
+    /// The URL that all paths of the table begin with.
     pub fn location(&self) -> &str {
         &self.location
     }
@@ -172,7 +175,7 @@ impl Metadata {
         self.snapshots.last()
     }
 
-    /// From the oldest to the current one.
+    /// The snapshots, from the oldest to the current one.
     pub fn snapshots(&self) -> &[Snapshot] {
         &self.snapshots
     }
@@ -181,14 +184,15 @@ impl Metadata {
         self.snapshot().map_or(0, |one| one.count("total-records"))
     }
 
-    /// Makes a schema the current one. It must have all columns of the former one.
+    /// Makes `schema` the current schema. It must contain all columns of the previous one.
     pub fn add_schema(&mut self, mut schema: Schema) {
         schema.id = self.schema().id + 1;
         self.schemas.push(schema);
     }
 
-    /// Removes the snapshots that were superseded at or before a time, and the schemas that only they used. A
-    /// snapshot's own age does not count, or a query of a quiet table would lose its files. Returns how many.
+    /// Removes the snapshots that were superseded at or before `superseded_ms`, and the schemas that only they used. A
+    /// snapshot's own age is ignored, because otherwise a query of a rarely written table would lose its files. Returns
+    /// the number of removed snapshots.
     pub fn expire_snapshots(&mut self, superseded_ms: i64) -> usize {
         let successors = self.snapshots.iter().skip(1);
         let expired = successors

@@ -1,7 +1,7 @@
-//! The keys of a table's files, below its location.
+//! The object keys of a table's files, relative to the table's location.
 //!
-//! The name of a manifest or a data file begins with the version that first uses it. So a sweep of version N can
-//! tell the orphans from the files of a commit that is under way.
+//! The name of a manifest or data file begins with the version that first uses it. A sweep of version N can therefore
+//! distinguish orphans from the files of a commit in progress.
 
 pub const METADATA: &str = "metadata";
 pub const MANIFESTS: &str = "manifests";
@@ -27,7 +27,7 @@ pub fn version_of_metadata(name: &str) -> Option<u64> {
     number(name.strip_prefix('v')?.strip_suffix(".metadata.json")?)
 }
 
-/// The version in the name of a manifest or a data file; `None` for a file of someone else.
+/// The version in the name of a manifest or data file. Returns `None` for a file that Chronik did not write.
 pub fn version_of_file(name: &str) -> Option<u64> {
     let (version, rest) = name.split_once('-')?;
     let (random, ending) = rest.split_at_checked(RANDOM_DIGITS)?;
@@ -43,7 +43,7 @@ pub fn version_of_file(name: &str) -> Option<u64> {
     number(version).filter(|_| is_ours)
 }
 
-/// A key to try the store with, which any sweep removes.
+/// The key of an object for probing the store. Any sweep deletes it.
 pub fn probe(random: u64) -> String {
     file(MANIFESTS, 0, random, PROBE)
 }
@@ -57,7 +57,7 @@ pub(crate) fn file(folder: &str, version: u64, random: u64, ending: &str) -> Str
     format!("{folder}/{version}-{random:0RANDOM_DIGITS$x}{ending}")
 }
 
-/// Only the spelling that this module writes, and only what Iceberg's signed numbers can hold.
+/// Parses a number, but only in the form that this module writes, and only if it fits Iceberg's signed numbers.
 fn number(text: &str) -> Option<u64> {
     let number = text.parse::<u64>().ok()?;
     (number.to_string() == text && number < i64::MAX.unsigned_abs()).then_some(number)

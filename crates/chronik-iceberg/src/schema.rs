@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Every decimal column has this many digits, so none needs a promotion.
+/// Every decimal column has this many digits, so that none ever needs a type promotion.
 pub(crate) const DECIMAL_PRECISION: u8 = 38;
 
 /// One version of a table's columns.
@@ -19,7 +19,7 @@ pub struct Schema {
 /// A column, or a member of a struct.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Field {
-    /// Unique in the table, at every depth. Readers match the columns of a file by it.
+    /// Unique within the table, at every depth. Readers match the columns of a file by this id.
     pub id: i32,
     pub name: String,
     pub required: bool,
@@ -77,7 +77,7 @@ pub enum Nested {
     },
 }
 
-/// A field, an element, or the key or the value of a map.
+/// A struct field, a list element, or the key or value of a map.
 #[derive(Clone, Copy)]
 pub(crate) struct Member<'a> {
     pub(crate) id: i32,
@@ -132,7 +132,7 @@ impl Member<'_> {
 }
 
 impl Nested {
-    /// With the names that Parquet gives the parts of lists and maps.
+    /// Returns the members, using the names that Parquet gives to the parts of lists and maps.
     pub(crate) fn members(&self) -> Vec<Member<'_>> {
         let member = |id: &i32, name, required: &bool, kind| Member {
             id: *id,

@@ -1,4 +1,4 @@
-//! Chosen fields of a record, as the cells of a table.
+//! Selected fields of a record, as the cells of a table.
 
 use crate::Record;
 use crate::field::{self, Field};
@@ -11,7 +11,7 @@ const COLUMNS_MAX: usize = 16;
 pub struct Columns(Vec<Field>);
 
 impl Columns {
-    /// Reads fields with commas between them.
+    /// Parses a comma-separated list of fields.
     pub fn parse(text: &str) -> Result<Self, SyntaxError> {
         let mut cursor = Cursor::new(text)?;
         let mut fields = Vec::new();
@@ -32,8 +32,8 @@ impl Columns {
         self.0.iter().map(|field| field.name.as_str()).collect()
     }
 
-    /// The text of each field, with commas between several values; `None` if the record lacks it. A
-    /// longer text than `bytes_max` is cut, and ends with an ellipsis.
+    /// Returns the text of each field, with commas between multiple values, or `None` if the record lacks the field. A
+    /// text longer than `bytes_max` is truncated, and ends with an ellipsis.
     pub fn cells(&self, record: &Record<'_>, bytes_max: usize) -> Vec<Option<String>> {
         let mut cells = vec![None::<String>; self.0.len()];
         field::visit(&self.0, record, &mut |index, value| {

@@ -1,7 +1,7 @@
 //! Records as CSV (RFC 4180), for spreadsheets.
 //!
-//! Keeps: no cell is a formula. Text that a spreadsheet would evaluate gets a leading apostrophe, and
-//! control characters are escaped, so unlike a line of JSON a row does not keep a record's bytes.
+//! Keeps: no cell is a formula. Text that a spreadsheet would evaluate gets a leading apostrophe, and control
+//! characters are escaped. Unlike a line of JSON, a row therefore does not preserve a record's bytes.
 
 use chronik_types::Decimal;
 
@@ -9,18 +9,18 @@ use crate::field::content;
 use crate::time::rfc3339;
 use crate::{Columns, Decoded, Encoding, Record};
 
-/// Spreadsheets in East Asian locales also take the full-width forms.
+/// The characters that start a formula. Spreadsheets in East Asian locales also accept the full-width forms.
 const FORMULA_STARTS: [char; 8] = [
     '=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}',
 ];
 
-/// The first line.
+/// The header line.
 pub fn header(columns: &Columns) -> String {
     let before = ["topic", "partition", "offset", "timestamp", "key"];
     line(&[&before[..], &columns.names(), &["value", "headers"]].concat())
 }
 
-/// A record's line. Null is an empty cell, and each header is a line of its cell.
+/// The CSV line for a record. Null is an empty cell, and each record header is one line within the headers cell.
 pub fn row(record: &Record<'_>, columns: &Columns) -> String {
     let text = |part: Option<Decoded<'_>>| match part {
         Some(Decoded::Json(json)) => content(json).unwrap_or_default().into_owned(),
@@ -66,7 +66,8 @@ fn cell(text: &str) -> String {
     if text.starts_with(['\t', '\r', '\n']) || text.trim_start().starts_with(FORMULA_STARTS) {
         cell.push('\'');
     }
-    // A spreadsheet that splits at semicolons or tabs does not see the quotes around this cell.
+    // A spreadsheet that splits at semicolons or tabs ignores the quotes around this cell, so a formula after such a
+    // separator is escaped too.
     let mut is_after_separator = false;
     for c in text.chars() {
         if is_after_separator && FORMULA_STARTS.contains(&c) {

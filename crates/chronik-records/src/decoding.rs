@@ -1,4 +1,4 @@
-//! A key or value as its schema decodes it.
+//! The result of decoding a key or value with its schema.
 
 use crate::Decoded;
 
@@ -13,12 +13,12 @@ pub struct Decoding {
     pub json: Result<String, String>,
 }
 
-/// `None` is a part that is null or has no schema id.
+/// The decoding results for a record. A part is `None` if it is null or has no schema id.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Decodings {
-    /// Of the key.
+    /// The result for the key.
     pub key: Option<Decoding>,
-    /// Of the value.
+    /// The result for the value.
     pub value: Option<Decoding>,
 }
 

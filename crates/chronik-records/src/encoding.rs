@@ -1,4 +1,4 @@
-//! From the bytes of a key, value or header to the text that is shown, searched and filtered.
+//! Converts the bytes of a key, value or header to the text that is shown, searched and filtered.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use serde::Deserialize;
 /// Only this many bytes are checked for control characters.
 const SAMPLE_BYTES: usize = 2048;
 
-/// How bytes are decoded. Bytes of the wrong length for an integer or a UUID are text or hex.
+/// How bytes are decoded. Bytes of the wrong length for an integer or a UUID are shown as text or hex.
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[serde(rename_all = "lowercase")]
 pub enum Encoding {
@@ -17,29 +17,29 @@ pub enum Encoding {
     Auto,
     /// UTF-8, with U+FFFD for invalid bytes.
     Text,
-    /// Signed and big-endian in 1, 2, 4 or 8 bytes, as Kafka's serializers write it.
+    /// A signed big-endian integer of 1, 2, 4 or 8 bytes, as Kafka's serializers write it.
     Integer,
-    /// 16 bytes.
+    /// A UUID of 16 bytes.
     Uuid,
-    /// Any bytes.
+    /// Hexadecimal, which works for any bytes.
     Hex,
 }
 
 /// The encodings of a record's parts. Headers are always [`Encoding::Auto`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Encodings {
-    /// Of the key.
+    /// The encoding of the key.
     pub key: Encoding,
-    /// Of the value.
+    /// The encoding of the value.
     pub value: Encoding,
 }
 
-/// What bytes stand for.
+/// The decoded form of some bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Decoded<'a> {
     /// Text, which has fields if it is JSON.
     Text(Cow<'a, str>),
-    /// The JSON that a schema made of the bytes.
+    /// The JSON that results from decoding the bytes with a schema.
     Json(&'a str),
     /// An integer.
     Integer(i64),
@@ -70,7 +70,8 @@ impl Encoding {
         fixed.unwrap_or_else(|| self.decode_payload(bytes))
     }
 
-    /// Decodes a value. Its length says nothing: an Avro or Protobuf message can have any.
+    /// Decodes a record's value. Its length is not used to guess the type, because an Avro or Protobuf message can have
+    /// any length.
     pub fn decode_payload(self, bytes: &[u8]) -> Decoded<'_> {
         let chosen = match self {
             Self::Auto => None,
@@ -86,7 +87,7 @@ impl Encoding {
 }
 
 impl Decoded<'_> {
-    /// The name of the encoding that applied.
+    /// The name of the encoding that was applied.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Text(_) => "text",
@@ -97,7 +98,7 @@ impl Decoded<'_> {
         }
     }
 
-    /// The text for people. Hex has a space between bytes.
+    /// The human-readable text. Hex has a space between bytes.
     pub fn text(&self) -> Cow<'_, str> {
         match self {
             Self::Text(text) => Cow::Borrowed(text),

@@ -1,11 +1,11 @@
-//! Fields of a record: their syntax, and finding their values.
+//! The syntax for naming a field of a record, and the search for the field's values.
 //!
 //! ```text
 //! status   customer.id   items[0].sku   items.sku   tags[*]   "first name"      in a JSON value
 //! $key   $key.id   $value   $headers.trace-id   $partition   $offset   $timestamp
 //! ```
-//! All fields are found in one walk, without building a tree. It reads a byte once for each level of
-//! the deepest field. In malformed JSON it finds the fields before the mistake.
+//! All fields are found in one walk, without building a tree. The walk reads each byte once per level of
+//! the deepest field. In malformed JSON, it finds the fields that precede the syntax error.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -21,7 +21,7 @@ const STEPS_MAX: usize = 16;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
-    /// As it was written.
+    /// The field as the user wrote it.
     pub(crate) name: String,
     pub(crate) part: Part,
     /// The path into the part's JSON.
@@ -62,7 +62,7 @@ impl Field {
             steps.push(Step::Name(name));
         } else {
             match cursor.name() {
-                // jq and JSONPath begin like this.
+                // Expressions in jq and JSONPath begin like this.
                 "" | "$" if cursor.rest().starts_with(['.', '[']) => {}
                 "" => return Err(start.expected("a field, such as status or customer.id")),
                 "$value" => {}
@@ -90,7 +90,7 @@ impl Field {
     }
 }
 
-/// Without quotes the name includes its dots, because many headers have them.
+/// Parses a header's name. An unquoted name includes any dots, because many header names contain them.
 fn header_name(cursor: &mut Cursor<'_>) -> Result<String, SyntaxError> {
     let start = cursor.clone();
     let Some(Step::Name(mut name)) = Step::parse(cursor)? else {
@@ -136,7 +136,7 @@ impl Step {
     }
 }
 
-/// Passes on every value that the fields have in a record. A missing field has none.
+/// Calls `on_value` for every value that the fields have in a record. A missing field has no value.
 pub(crate) fn visit(fields: &[Field], record: &Record<'_>, on_value: &mut OnValue<'_>) {
     let (mut in_key, mut in_value) = (Vec::new(), Vec::new());
     for (index, field) in fields.iter().enumerate() {
@@ -203,7 +203,7 @@ pub(crate) fn content(json: &str) -> Option<Cow<'_, str>> {
         .strip_prefix('"')
         .and_then(|rest| rest.strip_suffix('"'))
     {
-        // Half of a surrogate pair is no text, and stays an escape.
+        // An unpaired surrogate is not valid text, so such a string keeps its escapes.
         Some(inner) if inner.contains('\\') => {
             Some(serde_json::from_str(json).map_or(Cow::Borrowed(inner), Cow::Owned))
         }
@@ -261,7 +261,8 @@ impl<'de> Visitor<'de> for Level<'_, '_> {
             inner.extend(self.paths.iter().filter_map(|(index, steps)| match steps {
                 [Step::Index(wanted), rest @ ..] if *wanted == position => Some((*index, rest)),
                 [Step::Each, rest @ ..] => Some((*index, rest)),
-                // Only into objects, so that the record cannot choose the depth of the recursion.
+                // A name step descends only into objects, not nested arrays, so that the record cannot control the
+                // depth of the recursion.
                 [Step::Name(_), ..] if json.starts_with('{') => Some((*index, *steps)),
                 _ => None,
             }));

@@ -1,8 +1,7 @@
 //! Filters on the fields of records, such as `status = "PAID" and total > 100`.
 //!
-//! A condition holds if one of its field's values passes its test, so it never holds for a missing
-//! field. The parser limits the conditions, and one walk finds all their fields, so the cost is linear
-//! in the record's size.
+//! A condition holds if any value of its field passes its test, so it never holds for a missing field. The parser
+//! limits the number of conditions, and one walk finds all their fields, so the cost is linear in the record's size.
 
 mod parser;
 
@@ -16,11 +15,11 @@ use crate::{Record, Search, SyntaxError};
 /// A parsed filter on the fields of records. The default matches every record.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
-    /// A condition is the field and the test at one index.
+    /// Condition `i` consists of `fields[i]` and `tests[i]`.
     fields: Vec<Field>,
     tests: Vec<Test>,
     expression: Option<Expression>,
-    /// A bit for each field that a record has had.
+    /// One bit per field, which is set once any record has had that field.
     seen: u64,
 }
 
@@ -37,7 +36,7 @@ enum Test {
     Exists,
     OneOf(Vec<Literal>),
     Differs(Literal),
-    /// Holds if the value's order against the text passes.
+    /// Holds if the function accepts the ordering of the value relative to the literal.
     Ordered(fn(Ordering) -> bool, Literal),
     Contains(Box<Search>),
 }
@@ -46,17 +45,17 @@ enum Test {
 enum Literal {
     Null,
     Number(String),
-    /// Also `true` and `false`.
+    /// A string, or `true` or `false`.
     Text(String),
 }
 
 impl Filter {
-    /// Reads a filter; the empty one matches every record. `now` is what relative times count from.
+    /// Parses a filter. The empty filter matches every record. Relative times are counted from `now`.
     pub fn parse(text: &str, now: i64) -> Result<Self, SyntaxError> {
         parser::parse(text, now)
     }
 
-    /// Whether a record passes.
+    /// Whether a record matches the filter.
     pub fn matches(&mut self, record: &Record<'_>) -> bool {
         let Some(expression) = &self.expression else {
             return true;

@@ -1,7 +1,7 @@
 //! A read-only Iceberg REST catalog, as a function of the request and its user. All tables are in one namespace.
 //!
-//! Keeps: it has no state, so every node can serve it. A table that the user may not describe does not exist.
-//! Absent: credentials for the bucket. Only the bucket's policy guards the files.
+//! Keeps: the catalog has no state, so every node can serve it. A table that the user may not describe is reported as
+//! nonexistent. Absent: credentials for the bucket. Only the bucket's policy protects the files.
 
 mod inspect;
 
@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use crate::table::Table;
 
 const NAMESPACE: &str = "topics";
-/// Between the levels of a namespace in a path.
+/// Separates the levels of a namespace in a path.
 const LEVEL_SEPARATOR: char = '\x1f';
 const ENDPOINTS: [&str; 4] = [
     "GET /v1/{prefix}/namespaces",
@@ -23,14 +23,16 @@ const ENDPOINTS: [&str; 4] = [
     "GET /v1/{prefix}/namespaces/{namespace}/tables",
     "GET /v1/{prefix}/namespaces/{namespace}/tables/{table}",
 ];
-/// Further loads are refused, so that a store which hangs does not collect requests.
+/// The maximum number of concurrent table loads. Further loads are rejected, so that requests do not pile up while the
+/// store hangs.
 const LOADS_MAX: usize = 64;
 
-/// The user of a request, who has logged in.
+/// The authenticated user of a request.
 pub trait Viewer: Sync {
-    /// The topics that are tables and that the user may describe, or `only` that one.
+    /// The topics that are tables and that the user may describe. If `only` is set, the result is limited to that
+    /// topic.
     fn tables(&self, only: Option<&str>) -> Vec<String>;
-    /// Whether the user may read one of them.
+    /// Whether the user may read the table of `topic`.
     fn may_read(&self, topic: &str) -> bool;
 }
 
@@ -44,7 +46,7 @@ pub struct Catalog {
     store: Store,
     rng: Rng,
     loads: Semaphore,
-    /// Held while data files are read.
+    /// Held while data files are read to count rows.
     counts: Semaphore,
 }
 
@@ -58,7 +60,7 @@ impl Catalog {
         }
     }
 
-    /// `target` is the path below the catalog's own, with the query.
+    /// Handles one request. `target` is the path relative to the catalog's root, including the query string.
     pub async fn respond(&self, method: &str, target: &str, viewer: &dyn Viewer) -> Response {
         if !matches!(method, "GET" | "HEAD") {
             let message = "the catalog is read-only; only Chronik writes these tables";
@@ -89,7 +91,7 @@ impl Catalog {
                 ok(&json!({"identifiers": identifiers}))
             }
             ["v1", "namespaces", namespace, "tables", name] => {
-                // ClickHouse and Spark take the dots of a topic's name for levels of the namespace.
+                // ClickHouse and Spark treat the dots in a topic's name as levels of the namespace.
                 let mut levels = namespace.split(LEVEL_SEPARATOR).chain([name]);
                 match levels.next() {
                     Some(NAMESPACE) => {

@@ -1,6 +1,7 @@
 //! The requests to erase the rows of some keys from one table. No I/O.
 //!
-//! Keeps: a key is never stored or logged. So a new writer knows of no erasure, until the client asks again.
+//! Keeps: a key is never stored or logged. A new writer therefore knows of no erasure until the client repeats its
+//! request.
 
 mod keys;
 
@@ -16,33 +17,34 @@ use chronik_types::{ErrorCode, Instant, Uuid};
 
 pub(crate) use self::keys::{Keys, Match};
 
-/// The table's property with the sequence number of the latest snapshot that has erased rows. It is removed once the
-/// files of the earlier snapshots are.
+/// The table property that holds the sequence number of the latest snapshot that erased rows. It is removed once the
+/// files of the earlier snapshots have been deleted.
 const ERASED: &str = "chronik.erased";
 const WAITING_MAX: usize = 8;
-/// A dry run ends if its client has not asked for this long.
+/// A dry run is dropped if its client has not polled it for this long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(15);
-/// The results that are kept for their clients.
+/// The maximum number of finished erasures whose results are kept for their clients.
 const FINISHED_MAX: usize = 32;
 
-/// One request, and how far it is.
+/// One erasure request and its progress.
 #[derive(Clone)]
 pub(crate) struct Erasure {
     pub(crate) id: Uuid,
-    /// It begins once the table has the records of this time.
+    /// When the request arrived. The erasure begins once the table has all records up to this time.
     pub(crate) submitted: Instant,
     pub(crate) keys: Arc<Keys>,
     pub(crate) is_dry_run: bool,
     pub(crate) erases_other_versions: bool,
-    /// The sequence numbers of the files that are done. A snapshot adds at most one file.
+    /// The sequence numbers of the files that have been checked. A number identifies a file, because a snapshot adds at
+    /// most one file.
     pub(crate) checked: BTreeSet<i64>,
     pub(crate) progress: Response,
 }
 
-/// They run in the order of their arrival.
+/// The erasures of one table, which run in order of arrival.
 #[derive(Default)]
 pub(crate) struct Erasures {
-    /// Each with the time of its latest request.
+    /// The unfinished erasures, each with the time at which its client last polled it.
     waiting: VecDeque<(Erasure, Instant)>,
     finished: VecDeque<(Uuid, Response)>,
 }
@@ -105,13 +107,13 @@ impl Erasures {
         self.waiting.front().map(|(erasure, _)| erasure)
     }
 
-    /// Between two steps.
+    /// Drops the dry runs that their clients no longer poll. Call it between two steps.
     pub(crate) fn drop_abandoned(&mut self, now: Instant) {
         self.waiting
             .retain(|(erasure, asked)| !erasure.is_dry_run || now.since(*asked) < ABANDONED_AFTER);
     }
 
-    /// Replaces the first one after a step.
+    /// Stores the new state of the first erasure after a step.
     pub(crate) fn update(&mut self, erasure: Erasure) {
         let former = self
             .waiting
@@ -127,7 +129,7 @@ impl Erasures {
     }
 }
 
-/// Notes that the next snapshot erases rows, and returns its sequence number.
+/// Marks the next snapshot as one that erases rows, and returns its sequence number.
 pub(crate) fn mark(base: &mut Metadata) -> i64 {
     let next = base
         .snapshot()
@@ -141,7 +143,7 @@ fn marked(metadata: &Metadata) -> Option<i64> {
     metadata.properties.get(ERASED)?.parse().ok()
 }
 
-/// When rows were last erased, if files in the store may still have them.
+/// The time at which rows were last erased, if files in the store may still contain those rows.
 pub(crate) fn unswept_since_ms(metadata: &Metadata) -> Option<i64> {
     let marked = marked(metadata)?;
     Some(
@@ -153,7 +155,8 @@ pub(crate) fn unswept_since_ms(metadata: &Metadata) -> Option<i64> {
     )
 }
 
-/// After a sweep of this version. Returns whether that has removed the last files with erased rows.
+/// Clears the mark if the sweep of version `swept` has deleted the last files with erased rows, and returns whether it
+/// did.
 pub(crate) fn clear_mark(swept: &mut Metadata) -> bool {
     let oldest = swept
         .snapshots()

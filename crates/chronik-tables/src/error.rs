@@ -1,4 +1,4 @@
-//! Why a table does not advance. Every cause is tried again, because an operator may have removed it.
+//! The reasons why a table does not advance. Every error is retried, because an operator may have fixed its cause.
 
 use std::time::Duration;
 use std::{fmt, io};
@@ -10,7 +10,7 @@ use chronik_types::{ErrorCode, TopicId};
 
 #[derive(Debug)]
 pub(crate) enum Error {
-    /// A request to the store has failed; the text says which.
+    /// A request to the store has failed; the string describes the request.
     Store(String, io::Error),
     /// The store lets two writers create the same object.
     NoConditionalWrites,
@@ -18,15 +18,15 @@ pub(crate) enum Error {
     Conflict,
     /// The file with this key cannot be used.
     Unreadable(String, Invalid),
-    /// The table's files name this other location.
+    /// The table's files refer to this location, which differs from the table's current one.
     Moved(String),
-    /// The table holds the rows of the topic with this id.
+    /// The table holds the rows of another topic, which has this id.
     OtherTopic(TopicId),
-    /// The store has no version of a table that this writer has seen, as after a lost mount.
+    /// This writer has seen the table before, but the store now has no version of it, for example after a lost mount.
     Vanished,
-    /// The folder has files of this version, but its metadata ends earlier.
+    /// The folder has files of this version, but its newest metadata has an earlier version.
     Incomplete(u64),
-    /// The table has this other mode.
+    /// The table has this mode, which the writer does not support.
     OtherMode(String),
     /// The topic's name now belongs to another id.
     TopicReplaced,
@@ -36,16 +36,16 @@ pub(crate) enum Error {
     NoRegistry,
     /// This folder of the store lacks the list of the topic's last erasure.
     ErasuresMissing(String),
-    /// No record has come for this long.
+    /// No record has arrived for this long.
     Silent(Duration),
-    /// The files of other tables hold the memory for a rewrite.
+    /// A rewrite cannot reserve memory, because the files of other tables hold it.
     NoMemory,
-    /// A defect of the writer.
+    /// A bug in the writer.
     Internal(String),
 }
 
 impl Error {
-    /// Whether a file is missing or corrupt, so that another attempt would not help.
+    /// Whether a file is missing or corrupt, in which case a retry would not help.
     pub(crate) fn is_damage(&self) -> bool {
         matches!(self, Self::Unreadable(..))
             || matches!(self, Self::Store(_, cause) if cause.kind() == io::ErrorKind::NotFound)
@@ -102,7 +102,7 @@ impl From<ClientError> for Error {
     }
 }
 
-/// Only for the rows that the writer has built itself.
+/// Use this conversion only for rows that the writer has built itself, because it reports an internal error.
 impl From<Invalid> for Error {
     fn from(cause: Invalid) -> Self {
         Self::Internal(cause.to_string())

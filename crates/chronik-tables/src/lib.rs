@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! Writer ─► a task for each table ─► round: Fetcher ─► rows ─► Parquet file ─► Table::commit ─► store
-//!                                 └► upkeep: merge, apply retention, erase keys, expire snapshots, sweep
+//!                                 └► maintenance: merge, apply retention, erase keys, expire snapshots, sweep
 //! ```
-//! The table itself holds the next offset of every partition, and the cluster stores nothing. So any number of
-//! writers may serve a table, and crash at any time.
+//! The table itself holds the next offset of every partition, and the cluster stores nothing. Any number of writers
+//! may therefore serve a table, and may crash at any time.
 //! Absent: upserts.
 
 pub mod catalog;

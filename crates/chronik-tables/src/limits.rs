@@ -1,21 +1,22 @@
-//! What the tables of a node share: turns at reading records, and memory for files that are being stored.
+//! The limits that the tables of a node share: turns (permits) for reading records, and memory for files that are being
+//! uploaded.
 //!
-//! Keeps: neither makes a table wait long for another's request. A round gives its turn up when its source stalls,
-//! and writes a smaller file when memory is held by uploads that hang.
+//! Keeps: neither limit makes a table wait long for another table's request. A round releases its turn when its source
+//! stalls, and writes a smaller file when hanging uploads hold the memory.
 
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{sleep, timeout};
 
-/// For each thread.
+/// The memory budget for files, per thread.
 const FILE_MEMORY_BYTES: usize = 56 << 20;
-/// A larger file counts as this, which fits while no other is being stored.
+/// A larger file is counted as this size, which fits in the budget while no other file is being uploaded.
 pub(crate) const ONE_FILE_BYTES_MAX: usize = 40 << 20;
 /// A file of this size always fits.
 const ROOM_BYTES_MIN: usize = 64 << 10;
 
-/// Part of a count, until it is dropped.
+/// Adds an amount to a shared counter, and subtracts it again when dropped.
 pub(crate) struct Share<'a>(&'a watch::Sender<usize>, usize);
 
 impl<'a> Share<'a> {
@@ -33,7 +34,7 @@ impl Drop for Share<'_> {
 
 pub(crate) struct Limits {
     turns: Semaphore,
-    /// Tables with a backlog queue here first, so that the others wait for only one of them.
+    /// Tables with a backlog queue here first, so that a table without a backlog waits for only one of them.
     backlogs: Semaphore,
     waiting: watch::Sender<usize>,
     /// Held while a file is searched or rewritten, which takes the memory of a row group.
@@ -60,12 +61,13 @@ impl Limits {
         [place, self.turns.acquire().await].map(|permit| permit.expect("it is never closed"))
     }
 
-    /// Whether a table waits for a turn.
+    /// Whether any table is waiting for a turn.
     pub(crate) fn is_contended(&self) -> bool {
         *self.waiting.borrow() > 0
     }
 
-    /// `None` if `request` has taken longer than `patience`, and another table waits for a turn.
+    /// Awaits `request`. Returns `None` once the request has taken longer than `stall_timeout` while another table is
+    /// waiting for a turn.
     pub(crate) async fn unless_stalled<T>(
         &self,
         patience: Duration,
@@ -82,7 +84,7 @@ impl Limits {
         }
     }
 
-    /// The size that a new file may have. It leaves a part of the memory to the next one.
+    /// The maximum size of a new file. It leaves part of the free memory for the next file.
     pub(crate) fn room(&self) -> usize {
         self.room_beside(*self.stored.borrow())
     }
@@ -91,7 +93,7 @@ impl Limits {
         (self.memory.saturating_sub(stored) / 4 * 3).max(ROOM_BYTES_MIN)
     }
 
-    /// Whether a file fits, now or within `patience`.
+    /// Waits up to `max_wait` until a file of `bytes` fits in the memory budget, and returns whether it fits.
     pub(crate) async fn wait_for_room(&self, bytes: usize, patience: Duration) -> bool {
         let bytes = bytes.min(ONE_FILE_BYTES_MAX);
         let mut stored = self.stored.subscribe();
@@ -99,7 +101,7 @@ impl Limits {
         timeout(patience, fits).await.is_ok()
     }
 
-    /// Counts a file while it is merged or stored.
+    /// Counts a file against the memory budget while it is merged or uploaded.
     pub(crate) fn hold(&self, bytes: usize) -> Share<'_> {
         Share::new(&self.stored, bytes.min(ONE_FILE_BYTES_MAX))
     }

@@ -1,4 +1,4 @@
-//! What a writer needs of its node, and a Kafka client on top of that.
+//! The interface that a writer needs from its node, and a Kafka client built on that interface.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use chronik_types::NodeId;
 /// The node that a writer runs on.
 pub trait Node: Send + Sync {
     fn id(&self) -> NodeId;
-    /// Has a node serve a Kafka request. The error is the reason why there is no response.
+    /// Sends a Kafka request to node `to`. The error is the reason why there is no response.
     fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
-    /// For one round. Without a registry, its rows have no typed columns.
+    /// The schema registry for one round. Without a registry, the round's rows have no typed columns.
     fn registry(&self) -> Option<Registry>;
 }
 

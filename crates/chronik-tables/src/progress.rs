@@ -1,8 +1,9 @@
-//! Which topic a table holds and how far, as stored in its properties, and where a round continues.
+//! A table's progress, as stored in its properties: which topic the table holds, and the offsets at which the next
+//! round continues.
 //!
-//! Keeps: a position moves back only for a leader of a later epoch. A former leader that has been paused reports an
-//! old end of its log, and following it would copy records twice.
-//! Absent: noticing a truncated log that has grown past the position again between two rounds.
+//! Keeps: a position moves back only when a leader with a later epoch reports a shorter log. A former leader that was
+//! paused reports a stale log end offset, and moving back to that offset would copy records twice. Absent: detecting a
+//! truncated log that has grown past the position again between two rounds.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +21,9 @@ const POSITIONS: &str = "chronik.positions";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Position {
-    /// The table has every committed record below it.
+    /// The table has every committed record below this offset.
     pub(crate) offset: Offset,
-    /// At least that of every leader that has served these records.
+    /// An upper bound on the epochs of the leaders that served the records below `offset`.
     pub(crate) epoch: Option<LeaderEpoch>,
 }
 
@@ -38,21 +39,22 @@ pub(crate) struct Log {
     pub(crate) start: Offset,
     pub(crate) last_stable: Offset,
     pub(crate) high_watermark: Offset,
-    /// That of the leader that has reported the high watermark.
+    /// The epoch of the leader that reported the high watermark.
     pub(crate) epoch: Option<LeaderEpoch>,
 }
 
-/// A position that was outside its log.
+/// The jump of a position that was outside its partition's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Gap {
     pub(crate) partition: PartitionId,
     pub(crate) from: Offset,
-    /// Greater if the log has deleted records that the table lacks; less if it has lost some that the table has.
+    /// Greater than `from` if the log has deleted records that the table lacks; less than `from` if the log has lost
+    /// records that the table has.
     pub(crate) to: Offset,
 }
 
 impl Progress {
-    /// Fails unless the topic may write the table.
+    /// Reads the progress from a table's properties. Fails unless the topic with `topic_id` may write the table.
     pub(crate) fn of(
         metadata: &Metadata,
         topic_id: TopicId,
@@ -87,15 +89,16 @@ impl Progress {
             return Ok(progress);
         };
         for (partition, position) in &mut progress.positions {
-            // A table can be ahead of a backup, and new records then have offsets below its position.
+            // A table can be ahead of the backup that a topic was restored from. New records then have offsets below
+            // the table's position.
             position.offset = Offset::new(copied.end(partition.get(), position.offset.get()));
-            // The epochs of two topics have no order.
+            // The leader epochs of two different topics are not comparable.
             position.epoch = None;
         }
         Ok(progress)
     }
 
-    /// Returns whether that has changed the table.
+    /// Writes the progress to the table's properties, and returns whether they have changed.
     pub(crate) fn store(&self, metadata: &mut Metadata) -> bool {
         let positions = self.positions.iter().map(|(partition, position)| {
             let epoch = position.epoch.map(|epoch| epoch.to_string());
@@ -118,7 +121,8 @@ impl Progress {
         has_changed
     }
 
-    /// Moves the positions that are outside their logs to the nearest end. A new partition begins at its start.
+    /// Moves each position that is outside its log to the nearest end of that log. A new partition begins at its log
+    /// start offset.
     pub(crate) fn fit(&mut self, logs: &BTreeMap<PartitionId, Log>) -> Vec<Gap> {
         let mut gaps = Vec::new();
         for (partition, log) in logs {
@@ -147,7 +151,7 @@ impl Progress {
         gaps
     }
 
-    /// The offsets up to the last stable ones that the table lacks.
+    /// The number of offsets that the table lacks, up to the last stable offsets.
     pub(crate) fn lag(&self, logs: &BTreeMap<PartitionId, Log>) -> u64 {
         let lag = |(partition, log): (&PartitionId, &Log)| {
             let offset = self

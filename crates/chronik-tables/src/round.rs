@@ -1,8 +1,8 @@
 //! Reads a topic's committed records into one data file.
 //!
-//! Keeps I21: the file has exactly the records between the former positions and the new ones, also after an error,
-//! except those that were erased.
-//! A round that waits long for a request holds neither a turn nor rows, unless no other table waits.
+//! Keeps I21: the file has exactly the records between the previous positions and the new ones, except for erased
+//! records. This also holds after an error. A round that waits long for a request holds neither a turn nor rows, unless
+//! no other table is waiting.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -24,24 +24,24 @@ use crate::progress::{Gap, Log, Progress};
 use crate::rows::{Identity, identity};
 use crate::typed::{Columns, Converter};
 
-/// A round ends with the row group that reaches this size.
+/// A round ends after the row group with which the file reaches this size.
 const FILE_BYTES: usize = 32 << 20;
-/// From each leader, which copies them at the priority of its producers. A request lists all partitions, so with
-/// many it takes more.
+/// The size of a fetch from one leader, which copies these bytes at the same priority as it serves producers. A fetch
+/// lists all partitions, so its size grows with their number.
 const FETCH_BYTES: RangeInclusive<usize> = (256 << 10)..=(4 << 20);
 const FETCH_BYTES_PER_PARTITION: usize = 4 << 10;
 /// How long a round keeps its turn while it waits for a request, or for memory.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// A round fails once no record has come for this long.
+/// A round fails once no record has arrived for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
-/// It ends after this long, so that a slow backfill commits.
+/// A round ends after this long, so that a slow backfill still commits.
 const READ_TIME_MAX: Duration = Duration::from_secs(30);
-/// Or after this long, if another table waits.
+/// A round ends after this long if another table is waiting for a turn.
 const TURN_MAX: Duration = Duration::from_secs(5);
-/// How long a leader has to report its log.
+/// How long a round waits for a leader to report the bounds of its log.
 const BOUNDS_PATIENCE: Duration = Duration::from_secs(3);
 
-/// A topic, by both its name and its id.
+/// The topic that a round reads, identified by both its name and its id.
 pub(crate) struct Source<'a> {
     pub(crate) client: Client,
     pub(crate) registry: Option<Registry>,
@@ -53,24 +53,24 @@ pub(crate) struct Source<'a> {
 #[derive(Default)]
 pub(crate) struct Logs {
     pub(crate) known: BTreeMap<PartitionId, Log>,
-    /// They delay no other partition.
+    /// The partitions whose leaders did not respond. They do not delay the other partitions.
     pub(crate) unavailable: Vec<PartitionId>,
 }
 
 pub(crate) struct Read<'a> {
-    /// `None` if there were only markers and aborted records.
+    /// `None` if the round read only transaction markers and aborted records.
     pub(crate) file: Option<DataFile>,
-    /// With those that the file has added.
+    /// The table's columns, including those that the file has added.
     pub(crate) columns: Columns,
     /// The ranges in which compaction had removed records.
     pub(crate) compacted: Vec<Gap>,
-    /// What has ended the reading early.
+    /// The error that ended the read early.
     pub(crate) error: Option<Error>,
-    /// Counts the file until this is dropped.
+    /// Counts the file against the memory budget until this value is dropped.
     _memory: Share<'a>,
 }
 
-/// Where the reading of each partition ends.
+/// The offset at which reading stops, for each partition.
 pub(crate) type Stops = BTreeMap<PartitionId, Offset>;
 
 /// How a table's previous round has ended.
@@ -78,7 +78,7 @@ pub(crate) type Stops = BTreeMap<PartitionId, Offset>;
 pub(crate) enum Previous {
     ReachedStops,
     LeftBacklog,
-    /// The next one takes no turn before its source has responded.
+    /// The next round does not take a turn until its source has responded.
     Failed,
 }
 
@@ -92,18 +92,19 @@ struct Rows<'a> {
 }
 
 enum End {
-    /// At the stops, or at a limit.
+    /// The round has reached its stop offsets, or a limit.
     Done,
-    /// A leader or the registry keeps other tables waiting.
+    /// A slow leader or schema registry keeps other tables waiting.
     Stalled,
     Failed(Error),
 }
 
-/// A record that was fetched, and is not in the file.
+/// The partition and offset of a record that was fetched but not written to the file.
 type LeftOut = Option<(PartitionId, Offset)>;
 
 impl<'a> Source<'a> {
-    /// Returns its partitions. Requests go by name, so a round checks this again before it commits.
+    /// Checks that the topic still has the expected id, and returns its partitions. Requests address the topic by name,
+    /// so a round checks the id again before it commits.
     pub(crate) async fn check_id(&self) -> Result<Vec<PartitionId>, Error> {
         let topic = self.client.topic(self.topic, IfMissing::Fail).await?;
         match topic.id == Some(self.id) {
@@ -191,7 +192,8 @@ impl<'a> Source<'a> {
                     waiting.retain(|id, _| left_out.is_none_or(|(of, _)| of == *id));
                     stalled = Some(waiting);
                 }
-                // The next round waits without holding rows.
+                // After a stall, the round ends with the rows that it has, so that the next round can wait without
+                // holding any.
                 End::Stalled | End::Done => break,
                 End::Failed(failure) => {
                     // A damaged batch stops only its own partition.
@@ -236,7 +238,8 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Waits without a turn until a record and its schemas have come, and keeps only the schemas.
+    /// Waits, without holding a turn, until one record and its schemas have arrived. Keeps the schemas and discards the
+    /// record.
     async fn await_source(
         &self,
         progress: &Progress,
@@ -250,7 +253,7 @@ impl<'a> Source<'a> {
             Err(error) if damaged_partition(&error).is_none() => return Err(error),
             Ok(None) | Err(_) => {}
         }
-        // A source that is only slow must not lose every turn.
+        // The timeout grows, so that a source that is merely slow does not lose every turn.
         let waited = self.client.clock().now().since(start);
         rows.patience = ((rows.patience + waited) * 2).min(TURN_MAX);
         Ok(())
@@ -269,7 +272,8 @@ impl<'a> Source<'a> {
             stop: Stop::Offset(*stop),
         };
         let ranges: Vec<_> = stops.iter().map(range).collect();
-        // The bound on one batch stays high: it costs nothing until it is needed, and a lower one would stop the table.
+        // The size limit for a single batch stays at its high default: it costs nothing until such a batch arrives, and
+        // a lower limit would stop the table.
         let options = FetcherOptions {
             isolation: IsolationLevel::ReadCommitted,
             max_bytes,
@@ -279,7 +283,8 @@ impl<'a> Source<'a> {
         Ok(Fetcher::open(self.client.clone(), &ranges, options).await?)
     }
 
-    /// Fails only if the file cannot be used.
+    /// Appends fetched records to the file. Returns an error only if the file is unusable; other failures are returned
+    /// as [`End::Failed`].
     async fn fill(
         &self,
         fetcher: &mut Fetcher,
@@ -300,7 +305,7 @@ impl<'a> Source<'a> {
             if spent >= READ_TIME_MAX || (spent >= TURN_MAX && limits.is_contended()) {
                 break;
             }
-            // The other tables' requests run on this thread too.
+            // Yield, because the requests of the other tables run on this thread too.
             consume_budget().await;
             if file.held_bytes() > room {
                 if !limits.wait_for_room(file.held_bytes(), PATIENCE).await {
@@ -327,7 +332,8 @@ impl<'a> Source<'a> {
                 None => return Ok((End::Stalled, left_out)),
             };
             if converter.columns.last_id() != last_column {
-                // A file has one schema, so its rows move to a new one.
+                // The record has added columns. A file has only one schema, so the rows so far are copied to a new
+                // file.
                 last_column = converter.columns.last_id();
                 let wider = FileWriter::new(converter.columns.schema())?;
                 let narrower = std::mem::replace(file, wider).finish()?;
@@ -342,7 +348,7 @@ impl<'a> Source<'a> {
 
 async fn next(fetcher: &mut Fetcher) -> Result<Option<FetchedRecord>, Error> {
     match timeout(SILENCE_MAX, fetcher.next()).await {
-        // The next round sees where retention has moved the log's start.
+        // Retention has moved the log start offset, which the next round will read.
         Ok(Err(ClientError::OffsetOutOfRange { .. })) => Ok(None),
         Ok(fetched) => Ok(fetched?),
         Err(_) => Err(Error::Silent(SILENCE_MAX)),

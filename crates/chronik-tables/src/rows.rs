@@ -1,6 +1,6 @@
-//! The columns that every table has, and a record as a row of them.
+//! The columns that every table has, and the conversion of a record to a row.
 //!
-//! Keeps: every record has a row. A key or a value that is not wholly decoded keeps its bytes.
+//! Keeps: every record has a row. A key or value that is not completely decoded is also stored as raw bytes.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use chronik_protocol::RecordHeader;
 use chronik_schema::wire::SchemaId;
 use serde::{Deserialize, Serialize};
 
-/// The columns of [`first_schema`] have the ids up to this one.
+/// The highest column id in [`first_schema`].
 pub(crate) const LAST_COLUMN_ID: i32 = 13;
 pub(crate) const TIMESTAMP_COLUMN_ID: i32 = 3;
 pub(crate) const ERROR_COLUMN_ID: i32 = 9;
@@ -55,22 +55,23 @@ impl OwnColumn {
     }
 }
 
-/// What schemas have made of a record.
+/// The result of decoding a record with its schemas.
 #[derive(Default)]
 pub(crate) struct Decoded {
-    /// As JSON.
+    /// The decoded key as JSON.
     pub(crate) key: Option<String>,
-    /// Whether the JSON lacks a part of the key, or the key may only look as if it had a schema.
+    /// Whether the raw key is stored too, because the JSON lacks part of the key, or because the key may only appear to
+    /// have a schema.
     pub(crate) keeps_key_bytes: bool,
-    /// By the positions of the table's columns; the first are null.
+    /// The typed values, indexed by column position. The leading positions, those of the `kafka_` columns, are null.
     pub(crate) typed: Vec<Value<'static>>,
-    /// Whether `typed` has all of the value, which is then not stored again.
+    /// Whether `typed` holds the complete value. If so, the raw value is not stored.
     pub(crate) has_whole_value: bool,
-    /// A JSON value without its schema id, so that a query can read what has no column.
+    /// A JSON value without its schema id, so that a query can read the fields that have no column.
     pub(crate) value_json: Option<String>,
     pub(crate) schema_id: Option<SchemaId>,
     pub(crate) type_name: Option<Arc<str>>,
-    /// Why the columns do not have all of a valid value.
+    /// The reason why the columns hold only part of a valid value.
     pub(crate) note: Option<String>,
     pub(crate) errors: Vec<String>,
 }
@@ -108,7 +109,7 @@ pub(crate) fn first_schema() -> Schema {
 /// The last millisecond of the year 9999. Python and Spark's Python API fail a whole query on a later time.
 const TIMESTAMP_MS_MAX: i64 = 253_402_300_799_999;
 
-/// `own_columns` are those that the table has, with their positions.
+/// Builds the row for a record. `own_columns` lists the [`OwnColumn`]s that the table has, with their positions.
 pub(crate) fn of_record<'r>(
     record: &'r FetchedRecord,
     mut decoded: Decoded,
@@ -174,7 +175,7 @@ pub(crate) fn of_record<'r>(
     row
 }
 
-/// A record's partition, its offset, and `kafka_timestamp` or -1.
+/// A record's partition, its offset, and its `kafka_timestamp` (-1 if that is null).
 pub(crate) type Identity = [i64; 3];
 
 pub(crate) fn identity(record: &FetchedRecord) -> Identity {
@@ -198,7 +199,7 @@ pub(crate) fn identities(stored: &Bytes, rows: &Selection) -> Result<Vec<Identit
         .collect())
 }
 
-/// The rows of a file whose `kafka_timestamp` is before a time in microseconds.
+/// Selects the rows of a file whose `kafka_timestamp` is before `cutoff`, in microseconds.
 pub(crate) fn older_than(stored: Bytes, cutoff: i64) -> Result<Selection, Invalid> {
     let column = (TIMESTAMP_COLUMN_ID, Primitive::TimestampTz);
     Selection::of(
@@ -224,7 +225,8 @@ fn text(text: Cow<'_, str>) -> Value<'_> {
     })
 }
 
-/// Binary numbers and schema ids are often valid UTF-8, but have a zero byte.
+/// Returns the values for a text column and its bytes column. Data with a zero byte counts as binary, because binary
+/// numbers and schema ids contain one but are often valid UTF-8.
 fn text_or_bytes(bytes: Option<&[u8]>) -> [Value<'_>; 2] {
     match bytes {
         None => [Value::Null, Value::Null],

@@ -1,4 +1,4 @@
-//! What a writer reports of one table.
+//! The status that a writer reports for one table.
 
 use std::time::Duration;
 
@@ -14,36 +14,37 @@ use crate::progress::{Gap, Progress};
 use crate::rows::ERROR_COLUMN_ID;
 use crate::typed::Columns;
 
-/// The table's property with the number of rows that were written with a `kafka_error`.
+/// The table property that counts the rows that were written with a `kafka_error`.
 const BAD_ROWS: &str = "chronik.bad-rows";
-/// Its property with the time at which the latest of them was written.
+/// The table property that holds the time at which the latest row with a `kafka_error` was written.
 const BAD_ROW_MS: &str = "chronik.bad-row-ms";
-/// Its property with the latest gaps: `partition:from:to:time in milliseconds`, separated by commas.
+/// The table property that holds the latest gaps: `partition:from:to:time in milliseconds`, separated by commas.
 const GAPS: &str = "chronik.gaps";
 const GAPS_MAX: usize = 20;
-/// In a report. InspectTable has all.
+/// The maximum number of second columns in a report. InspectTable returns all of them.
 const SECOND_COLUMNS_MAX: usize = 50;
-/// A table is behind if it has not caught up for two intervals and this.
+/// A table is behind if it has not caught up for two intervals plus this margin.
 const BEHIND_MARGIN: Duration = Duration::from_secs(60);
 
 pub(crate) struct Status {
-    /// When this writer took the table.
+    /// When the table was assigned to this writer.
     taken: Instant,
     interval: Duration,
     history: Duration,
-    /// The fields that the newest version gives.
+    /// The report fields that come from the table's newest version.
     stored: TableReport,
-    /// The table needs no record below these positions, so replicas may remove them.
+    /// The table needs no record below these positions, so replicas may delete those records.
     pub(crate) progress: Option<Progress>,
-    /// The offsets up to the last stable ones that the table lacks, without the unavailable partitions.
+    /// The number of offsets that the table lacks up to the last stable offsets, excluding the unavailable partitions.
     pub(crate) lag: Option<u64>,
     /// The table has every record that a `read_committed` consumer could read at this time.
     pub(crate) caught_up: Option<Instant>,
-    /// It has every record that was committed at this time, also those behind a transaction that was open.
+    /// The table has every record that was committed at this time, including those behind a transaction that was still
+    /// open.
     pub(crate) complete: Option<Instant>,
     /// The partitions whose leaders did not respond in the last two rounds.
     pub(crate) unavailable: Vec<PartitionId>,
-    /// The topic whose rows the table has, if that is another one.
+    /// The id of the topic whose rows the table holds, if it differs from the assigned topic.
     pub(crate) other_topic: Option<TopicId>,
     /// Why the latest round failed.
     pub(crate) error: Option<String>,
@@ -104,7 +105,7 @@ impl Status {
         };
     }
 
-    /// When the last snapshot with erased rows expires, unless its files are deleted.
+    /// The time at which the last snapshot with erased rows expires. Returns `None` once its files have been deleted.
     pub(crate) fn erased_until_ms(&self) -> Option<i64> {
         Some(self.stored.erased_until_ms).filter(|time| *time >= 0)
     }
@@ -152,7 +153,7 @@ pub(crate) fn bad_rows(metadata: &Metadata) -> i64 {
     count.and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
-/// Adds those of a new file.
+/// Adds the bad rows of a new file to the count in the table's properties.
 pub(crate) fn count_bad_rows(metadata: &mut Metadata, added: &Statistics, now_ms: i64) {
     let good = added.nulls.get(&ERROR_COLUMN_ID).unwrap_or(&added.rows);
     if added.rows > *good {
@@ -166,7 +167,7 @@ pub(crate) fn count_bad_rows(metadata: &mut Metadata, added: &Statistics, now_ms
         .insert(BAD_ROWS.to_owned(), count.to_string());
 }
 
-/// Stores gaps in the version that passes them, so that every later writer reports them.
+/// Stores gaps in the table version that skips over them, so that every later writer reports them.
 pub(crate) fn add_gaps(metadata: &mut Metadata, gaps: &[Gap], now_ms: i64) {
     if gaps.is_empty() {
         return;

@@ -1,8 +1,9 @@
 //! A table in its store: reading the newest version, and committing the next.
 //!
-//! Keeps I21: a version is created only if it is absent, after all its files. A failed commit deletes nothing, because
-//! it may still take effect. Every commit begins with [`Table::load`] and not with a remembered version: once a sweep
-//! has deleted an old version, a paused writer can create it again, and that one is not part of the table.
+//! Keeps I21: a version is created only if it does not exist yet, and only after all its files. A failed commit deletes
+//! nothing, because it may still take effect. Every commit begins with [`Table::load`] instead of a cached version:
+//! once a sweep has deleted an old version, a paused writer can create it again, and the recreated version is not part
+//! of the table.
 
 mod erased;
 mod sweep;
@@ -21,9 +22,10 @@ use futures_util::future::try_join_all;
 
 use crate::{Error, rows};
 
-/// The newest versions that a sweep keeps, for the readers that have just read the hint.
+/// The number of newest versions that a sweep keeps, for readers that have just read the version hint.
 const VERSIONS_KEPT: u64 = if cfg!(test) { 2 } else { 20 };
-/// A writer that is overtaken this often leaves the hint to the other one.
+/// A writer that finds a newer version this many times while it writes the version hint leaves the hint to the other
+/// writer.
 const HINT_ATTEMPTS: usize = 3;
 
 pub(crate) struct Table {
@@ -51,7 +53,7 @@ impl Table {
         }
     }
 
-    /// Fails if the store lets an object be created twice. A sweep removes the probe if this does not.
+    /// Fails if the store lets an object be created twice. If the probe object is not deleted here, a sweep deletes it.
     pub(crate) async fn probe(&self) -> Result<(), Error> {
         let key = self.key(&names::probe(self.rng.next_u64()));
         let create = || {
@@ -62,7 +64,8 @@ impl Table {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
             created => created.map(|()| true).map_err(failed("create", &key)),
         };
-        // The first request may meet its own repetition.
+        // The first result is ignored, because a retry of that request may find the object that its first attempt
+        // created.
         has_created().await?;
         let is_unconditional = has_created().await?;
         let deleted = self.objects.delete(&key).await;
@@ -72,7 +75,7 @@ impl Table {
         }
     }
 
-    /// The newest version; version 0 if there is none.
+    /// Loads the newest version, or returns an empty version 0 if there is none.
     pub(crate) async fn load(&self) -> Result<Metadata, Error> {
         let Some(version) = self.versions().await?.into_iter().max() else {
             let uuid = *self.rng.uuid().as_bytes();
@@ -99,7 +102,7 @@ impl Table {
         })
     }
 
-    /// Commits a snapshot on top of `base`, of which `current` is.
+    /// Commits a snapshot on top of `base`. `current` must have been read from `base`.
     pub(crate) async fn commit_change(
         &self,
         base: Metadata,
@@ -132,7 +135,8 @@ impl Table {
         }
     }
 
-    /// Corrects the hint after a writer has crashed before it, or after its request has arrived late.
+    /// Corrects the version hint, which is wrong if a writer crashed before writing it, or if an old write of the hint
+    /// arrived late.
     pub(crate) async fn repair_hint(&self, version: u64) -> Result<(), Error> {
         match self.get(names::HINT).await {
             Ok(hint) if hint == version.to_string() => Ok(()),
@@ -143,7 +147,8 @@ impl Table {
         }
     }
 
-    /// Returns the newest version, which a writer that has been paused must not hide behind its own.
+    /// Writes the version hint, and returns the newest version. It lists the versions after each write, so that a
+    /// writer that was paused does not leave the hint at an older version.
     async fn write_hint(&self, mut version: u64) -> Result<u64, Error> {
         for _ in 0..HINT_ATTEMPTS {
             let hint = version.to_string().into();
@@ -223,7 +228,7 @@ impl Table {
     }
 }
 
-/// Only the name counts, so that a damaged path leads nowhere outside the table.
+/// Builds the object key from the file name alone, so that a corrupt path cannot point outside the table.
 fn key_of(folder: &str, path: &str) -> String {
     format!("{folder}/{}", names::file_name(path))
 }

@@ -1,7 +1,8 @@
-//! Serves one table: a round in each interval, a merge after each commit, and upkeep when it is due.
+//! The task that writes one table: it runs a round in each interval, a merge after each commit, and maintenance when it
+//! is due.
 //!
-//! Keeps: an idle table makes no request to the store until rows expire. What the task remembers only decides when
-//! it looks at the table, and never what it commits.
+//! Keeps: an idle table makes no request to the store until rows expire. The task's in-memory state decides only when
+//! it loads the table, and never what it commits.
 
 mod backlog;
 mod erase;
@@ -32,10 +33,10 @@ use crate::typed::Columns;
 use crate::writer::{Controls, Shared};
 use crate::{Error, Node, node};
 
-/// The pause after a failure doubles from the first to the second.
+/// The backoff after a failure doubles from `RETRY_MIN` up to `RETRY_MAX`.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(15);
-/// Between the rounds that clients ask for.
+/// The minimum time between rounds that clients request.
 const ASKED_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Task {
@@ -45,9 +46,9 @@ pub(crate) struct Task {
     topic: String,
     settings: TableSettings,
     table: Table,
-    /// What the table had after the latest round; `None` after a failure.
+    /// The table's progress after the latest round; `None` after a failure.
     seen: Option<Progress>,
-    /// The greatest version that this task has found; 0 before the first.
+    /// The highest version that this task has seen; 0 before the first.
     version_seen: u64,
     origins: Origins,
     previous: Previous,
@@ -55,9 +56,9 @@ pub(crate) struct Task {
     unavailable: Vec<PartitionId>,
     backlog: Backlog,
     slices: TimeSlices,
-    /// After a failed step of an erasure, the next waits until then.
+    /// After an erasure step has failed, the next step waits until this time.
     erasure_pause: Instant,
-    /// What an earlier table has erased; `None` until it is read.
+    /// The records that were erased from an earlier table of this topic; `None` until the lists have been read.
     erased: Option<Vec<Identity>>,
     upkeep: Upkeep,
 }
@@ -124,7 +125,8 @@ impl Task {
             let is_partial = !self.unavailable.is_empty();
             self.previous = Previous::LeftBacklog;
             if error.is_some() {
-                // A partition that cannot reach its stop must not hold the others at theirs.
+                // Clear the stop offsets, so that a partition that cannot reach its stop does not block the other
+                // partitions at theirs.
                 (self.seen, self.previous) = (None, Previous::Failed);
                 self.backlog.stops.clear();
                 next_round = clock.now() + retry.min(RETRY_MAX);
@@ -164,7 +166,8 @@ impl Task {
         };
         let logs = source.logs().await?;
         self.origins.observe(&logs.known);
-        // One round can meet an election.
+        // A partition is reported as unavailable only after two rounds in a row, because a single round can coincide
+        // with a leader election.
         let mut lasting = std::mem::replace(&mut self.unavailable, logs.unavailable.clone());
         lasting.retain(|id| logs.unavailable.binary_search(id).is_ok());
         self.update(|status| status.unavailable = lasting);
@@ -253,7 +256,8 @@ impl Task {
     ) -> Result<Read<'a>, Error> {
         let (before, stops) = (progress.clone(), &self.backlog.stops);
         let stops = match self.previous {
-            // A partition that cannot be read would keep the others at its time.
+            // Skip time slicing after a failure, because an unreadable partition would keep the other partitions in its
+            // time slice.
             Previous::Failed => stops.clone(),
             Previous::ReachedStops | Previous::LeftBacklog => {
                 self.slices
@@ -276,7 +280,8 @@ impl Task {
         Ok(read)
     }
 
-    /// Loads the newest version. A new table first gets one without files, so that a data file always shows that a table existed.
+    /// Loads the newest version. A new table first gets a version without files, so that the presence of a data file
+    /// always proves that a table existed.
     async fn open(&mut self) -> Result<(Metadata, Progress), Error> {
         let mut base = self.table.load().await?;
         if self.version_seen == 0 || base.version() < self.version_seen {
@@ -305,7 +310,7 @@ impl Task {
         Ok((base, progress))
     }
 
-    /// Fails if the table holds another topic.
+    /// Reads the progress from `metadata`. Fails if the table holds another topic.
     fn progress_of(&self, metadata: &Metadata) -> Result<Progress, Error> {
         Progress::of(
             metadata,
@@ -314,7 +319,7 @@ impl Task {
         )
     }
 
-    /// After a round that began at `start`.
+    /// Updates the times at which the table was caught up and complete, after a round that began at `start`.
     fn record(&mut self, start: Instant, progress: &Progress, logs: &Logs) {
         let [caught_up, complete] = self.backlog.reached(start, progress, logs);
         self.update(|status| {
@@ -332,7 +337,8 @@ impl Task {
     }
 
     fn now_ms(&self) -> i64 {
-        // A date in the future would keep all later snapshots from expiring.
+        // Subtract excessive clock skew, because a snapshot dated in the future would keep all later snapshots from
+        // expiring.
         let clock = &self.shared.clock;
         (clock.wall().as_millis()).saturating_sub(clock.excessive_skew_ms().unwrap_or(0))
     }
@@ -341,7 +347,8 @@ impl Task {
         change(&mut self.controls.status.lock());
     }
 
-    /// Logs a failure once. A conflict is none: it follows each change of the writer.
+    /// Records the outcome of a step in the status, and logs a failure once. A conflict is not treated as a failure,
+    /// because one follows each change of writer.
     fn report(&self, step: &str, error: Option<Error>, of: fn(&mut Status) -> &mut Option<String>) {
         if matches!(error, Some(Error::Conflict)) {
             return;
@@ -382,19 +389,21 @@ impl Task {
 
 #[derive(Default)]
 struct Round {
-    /// The new version, if it has added a file.
+    /// The new version, if the round has added a file.
     added: Option<Metadata>,
-    /// What has kept some records from it.
+    /// The error that kept some records out of this round.
     error: Option<Error>,
 }
 
-/// Stored files and records are input, so a panic fails only the step.
+/// Converts a panic in `step` into an error. Stored files and records are external input, so a panic fails only the
+/// step.
 async fn guarded<T>(step: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let outcome = isolated(step).await;
     outcome.unwrap_or_else(|| Err(Error::Internal("a panic; the log has its cause".to_owned())))
 }
 
-/// Asserts I21 before a commit: no position goes back, and every new row has an offset that the positions have passed.
+/// Asserts I21 before a commit: no position moves back, and the positions have advanced by at least the number of new
+/// rows.
 fn check_round(before: &Progress, after: &Progress, rows: i64) {
     let mut offsets = 0_i64;
     for (partition, from) in &before.positions {

@@ -1,8 +1,8 @@
 //! Decodes keys and values with their schemas, for one round.
 //!
-//! Keeps: a registry that cannot answer delays the record, and only a definite answer makes a bad row. Nothing
-//! outlives the round, so a schema that is registered late is found by the next one.
-//! Whatever the columns lack of a key or a value, the row has the original and the reason.
+//! Keeps: an unavailable registry delays the record; only a definite response from the registry makes it a bad row.
+//! Nothing is cached beyond the round, so the next round finds a schema that was registered late. If the columns lack
+//! any part of a key or value, the row contains the original and the reason.
 
 mod binding;
 mod columns;
@@ -28,10 +28,10 @@ pub(crate) use self::columns::Columns;
 use crate::Error;
 use crate::rows::{self, Decoded};
 
-/// Beyond either, a round forgets its schemas and looks them up again.
+/// When either limit is exceeded, a round clears its schema cache and looks the schemas up again.
 const SCHEMAS_MAX: usize = 256;
 const SCHEMA_BYTES_MAX: usize = 4 << 20;
-/// A Protobuf schema has one for each message that records use.
+/// The maximum number of cached bindings. A Protobuf schema needs one for each message type that records use.
 const BINDINGS_MAX: usize = 64;
 const TYPE_NAME_CHARS_MAX: usize = 500;
 
@@ -39,7 +39,7 @@ const TYPE_NAME_CHARS_MAX: usize = 500;
 enum Source {
     Key(SchemaId),
     Value(SchemaId),
-    /// For a value without an id: the latest version of the topic's subject, if that is a JSON Schema.
+    /// The source for a value without a schema id: the latest version of the topic's subject, if that is a JSON Schema.
     Latest,
 }
 
@@ -50,12 +50,12 @@ enum Lookup {
     Unusable(String),
 }
 
-/// What decides the columns of a value.
+/// The type that determines the columns of a value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum ValueType {
-    /// A schema and its message.
+    /// A registered schema, and the index of the message within it.
     Registered(Source, usize),
-    /// The text of the schema in an envelope of Kafka Connect.
+    /// The text of the schema in a Kafka Connect envelope.
     Embedded(String),
 }
 
@@ -74,20 +74,21 @@ pub(crate) struct Converter<'a> {
     bindings: BTreeMap<ValueType, Bound>,
 }
 
-/// A key or value as JSON, with the schema that has decoded it.
+/// A key or value as JSON, with the schema that decoded it.
 struct Payload<'r> {
     bytes: Cow<'r, [u8]>,
     json: String,
-    /// What the JSON lacks.
+    /// Describes the part of the original that the JSON lacks.
     loss: Option<String>,
     id: SchemaId,
     schema: Arc<Schema>,
     source: Source,
-    /// Selects a value's columns. It is 0 for a key, which stays JSON.
+    /// The index of the message within the schema, which selects a value's columns. It is 0 for a key, because a key is
+    /// stored as JSON.
     message: usize,
 }
 
-/// `Ok(None)` for a part without a schema; an error is the reason for a bad row.
+/// `Ok(None)` for a key or value without a schema; an error is the reason for a bad row.
 type Decoding<'r> = Result<Option<Payload<'r>>, String>;
 
 impl<'a> Converter<'a> {
@@ -102,7 +103,7 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// The row has the columns that [`Self::columns`] has afterwards.
+    /// Converts a record to a row. The row matches [`Self::columns`] as of after the call, which may add columns.
     pub(crate) async fn row<'r>(
         &mut self,
         record: &'r FetchedRecord,
@@ -151,7 +152,7 @@ impl<'a> Converter<'a> {
         Ok(rows::of_record(record, decoded, &self.columns.own))
     }
 
-    /// Looks up the schemas of a record, which is not held meanwhile.
+    /// Looks up the schemas of a record. The record is dropped first, so that it holds no memory during the lookup.
     pub(crate) async fn prepare(&mut self, record: FetchedRecord) -> Result<(), Error> {
         let Some(registry) = self.registry else {
             return Ok(());
@@ -203,7 +204,7 @@ impl<'a> Converter<'a> {
         error.map_or(Ok(()), Err)
     }
 
-    /// A table of format 1 has none.
+    /// Parses a Kafka Connect envelope. Always returns `None` for a table of format 1.
     fn envelope(&self, bytes: Option<&[u8]>) -> Option<Envelope> {
         let bytes =
             bytes.filter(|bytes| !self.columns.own.is_empty() && Envelope::may_be(bytes))?;
@@ -236,7 +237,7 @@ impl<'a> Converter<'a> {
     fn bind(&mut self, key: ValueType, root: &ColumnType, type_name: Option<&str>) {
         let last_id = self.columns.last_id();
         let binding = self.columns.bind(root);
-        // The others count the leaves of a narrower table.
+        // New columns invalidate the cached bindings, whose leaf counts are those of the narrower table.
         if self.columns.last_id() != last_id || self.bindings.len() >= BINDINGS_MAX {
             self.bindings.clear();
         }
@@ -305,7 +306,7 @@ impl<'a> Converter<'a> {
             }
             Ok(None) => Lookup::Missing,
             Err(error) if error.is_not_found() => Lookup::Missing,
-            // Binary data can begin like a GUID, for which older registries have no route.
+            // Binary data can look as if it began with a schema GUID, and older registries have no route for GUIDs.
             Err(error)
                 if error.status() == Some(404)
                     && matches!(
@@ -323,7 +324,7 @@ impl<'a> Converter<'a> {
     }
 }
 
-/// Where the schema of a key or value comes from, and the bytes that it decodes.
+/// The source of the schema of a key or value, and the bytes to decode with that schema.
 type Sourced<'r> = (Source, Cow<'r, [u8]>);
 
 fn source_of(record: &FetchedRecord, is_key: bool) -> Result<Option<Sourced<'_>>, String> {
@@ -344,7 +345,7 @@ fn source_of(record: &FetchedRecord, is_key: bool) -> Result<Option<Sourced<'_>>
     )
 }
 
-/// With its id, and the size of its texts.
+/// Fetches a schema from the registry, and returns it with its id and the size of its definitions.
 async fn fetch(
     registry: &Registry,
     topic: &str,

@@ -35,7 +35,7 @@ pub(crate) struct Shared {
     tables: Mutex<BTreeMap<String, Arc<Controls>>>,
 }
 
-/// What a task shares with the requests about its table.
+/// The state that a table's task shares with the handlers of requests about that table.
 pub(crate) struct Controls {
     pub(crate) status: Mutex<Status>,
     pub(crate) commit_now: Notify,
@@ -43,7 +43,7 @@ pub(crate) struct Controls {
 }
 
 impl Writer {
-    /// Makes no request yet. The clock also dates and expires snapshots.
+    /// Creates a writer without making any request. The clock is also used to date and expire snapshots.
     pub fn new(store: Store, clock: Clock, rng: Rng, threads: usize) -> Self {
         Self(Arc::new(Shared {
             store,
@@ -55,7 +55,8 @@ impl Writer {
         }))
     }
 
-    /// Runs until the sender is dropped. It computes for seconds without yielding, so it needs threads of its own.
+    /// Runs until the sender of `assignments` is dropped. The future computes for seconds without yielding, so it needs
+    /// dedicated threads.
     pub fn run(
         &self,
         node: Arc<dyn Node>,
@@ -93,7 +94,7 @@ impl Writer {
         })
     }
 
-    /// `None` for a table that it does not write.
+    /// Returns `None` for a table that this writer does not write.
     pub fn report(&self, topic: &str) -> Option<TableReport> {
         let controls = self.controls(topic)?;
         let status = controls.status.lock();
@@ -107,7 +108,7 @@ impl Writer {
         }
     }
 
-    /// Begins an erasure, or reports how far it is. `None` for a table that it does not write.
+    /// Begins an erasure, or reports its progress. Returns `None` for a table that this writer does not write.
     pub fn erase(&self, request: &EraseTableRowsRequest) -> Option<EraseTableRowsResponse> {
         let controls = self.controls(&request.topic)?;
         let mut erasures = controls.erasures.lock();
@@ -153,7 +154,8 @@ impl Shared {
         controls
     }
 
-    /// No table waits for another's probe.
+    /// Probes the store unless a probe has already succeeded. Tables may probe concurrently, so that no table waits for
+    /// another's probe.
     pub(crate) async fn check_store(&self, table: &Table) -> Result<(), Error> {
         if !self.is_store_checked.load(Relaxed) {
             table.probe().await?;

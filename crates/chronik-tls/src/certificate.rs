@@ -1,7 +1,7 @@
 //! The fields of an X.509 certificate that principals, metrics and verification need.
 //!
-//! `x509-cert` decodes times and extensions. Names and the signed part stay as they are encoded,
-//! because decoding would reorder the attributes of a name, and so change its principal.
+//! `x509-cert` decodes the times and extensions. Names and the signed part stay encoded, because decoding would reorder
+//! the attributes of a name, and so change its principal.
 
 use x509_cert::der::Decode as _;
 use x509_cert::der::oid::db::rfc5280::{
@@ -39,7 +39,7 @@ pub struct Certificate<'a> {
     pub(crate) key_algorithm: &'a [u8],
     pub(crate) key: &'a [u8],
     is_ca: bool,
-    /// The most intermediates that may follow this CA in a path.
+    /// The maximum number of intermediate certificates that may follow this CA in a path.
     path_length_max: Option<u32>,
     alternative_names: Option<&'a [u8]>,
     authority_key_identifier: &'a [u8],
@@ -47,7 +47,7 @@ pub struct Certificate<'a> {
     extended_key_usage: Option<&'a [u8]>,
     pub(crate) has_name_constraints: bool,
     pub(crate) has_unknown_critical_extension: bool,
-    /// Whether its policies or key identifiers are critical.
+    /// Whether the certificate marks its policies or key identifiers as critical.
     has_critical_annotation: bool,
 }
 
@@ -62,12 +62,12 @@ impl<'a> Certificate<'a> {
         distinguished_name::format(self.subject).expect("parsing has checked the subject")
     }
 
-    /// The issuer, in the same form; empty if it is malformed.
+    /// The issuer, in the same form as the subject; empty if it is malformed.
     pub fn issuer(&self) -> String {
         distinguished_name::format(self.issuer).unwrap_or_default()
     }
 
-    /// The encoded extension that tells two issuers of one name apart; empty without it.
+    /// The encoded extension that distinguishes two issuers with the same name; empty if the certificate has none.
     pub fn authority_key_identifier(&self) -> &'a [u8] {
         self.authority_key_identifier
     }
@@ -87,12 +87,13 @@ impl<'a> Certificate<'a> {
         self.not_after
     }
 
-    /// Whether it may sign other certificates as part of a trust store. A root of version 1 cannot say so.
+    /// Whether this certificate may sign others when it is in a trust store. A version 1 root is accepted, because it
+    /// has no extension in which to declare itself a CA.
     pub(crate) fn may_issue(&self) -> bool {
         self.is_ca || (self.is_version_1 && self.issuer == self.subject)
     }
 
-    /// Whether it may be an intermediate CA with `depth` further ones between it and the peer.
+    /// Whether this certificate may be an intermediate CA with `depth` further intermediates between it and the peer.
     pub(crate) fn may_issue_below(&self, depth: u32) -> bool {
         let may_sign = |der| KeyUsage::from_der(der).is_ok_and(|usage| usage.key_cert_sign());
         self.is_ca
@@ -100,7 +101,7 @@ impl<'a> Certificate<'a> {
             && self.key_usage.is_none_or(may_sign)
     }
 
-    /// Whether it has a form that webpki refuses, and that [`crate::path`] lists.
+    /// Whether the certificate has one of the forms that Java accepts and webpki rejects. [`crate::path`] lists them.
     pub(crate) fn has_java_only_form(&self, is_peer: bool) -> bool {
         let usages = self.extended_key_usage.map(ExtendedKeyUsage::from_der);
         let usages = usages.and_then(Result::ok);
@@ -203,7 +204,8 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// A time in seconds since 1970. An earlier or invalid one is 0, which as the end of a validity has passed.
+/// Reads a time as seconds since 1970. An earlier or invalid time becomes 0, so a certificate that ends then counts as
+/// expired.
 fn time(validity: &mut Der<'_>) -> der::Result<u64> {
     let time = Time::from_der(validity.any()?.encoded);
     Ok(time.map_or(0, |time| time.to_unix_duration().as_secs()))

@@ -1,4 +1,4 @@
-//! Makes rustls configurations from loaded keys and certificates.
+//! Builds rustls configurations from loaded keys and certificates.
 //!
 //! Sessions are never resumed: every connection is verified against the current trust store.
 
@@ -17,22 +17,22 @@ use crate::settings::TlsSettings;
 use crate::signature;
 use crate::verify::{ClientVerifier, ServerVerifier, Trust};
 
-/// `ssl.client.auth`: whether a server asks for a client certificate.
+/// `ssl.client.auth`: whether a server requests a client certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientAuth {
-    /// It does not ask.
+    /// The server does not request a certificate.
     None,
-    /// A client may connect without one. A certificate that it presents must be valid.
+    /// A client may connect without a certificate, but a certificate that it presents must be valid.
     Requested,
-    /// A client must present a valid one.
+    /// A client must present a valid certificate.
     Required,
 }
 
-/// What [`TlsSettings::load`] has read.
+/// The keys, certificates and protocol options that [`TlsSettings::load`] has read.
 #[derive(Clone)]
 pub struct Credentials {
     pub(crate) identity: Option<Arc<CertifiedKey>>,
-    /// `None` is the system's roots.
+    /// The trusted certificates. `None` means the system's root certificates.
     pub(crate) trusted: Option<Vec<CertificateDer<'static>>>,
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
@@ -45,7 +45,7 @@ impl Credentials {
         identity: Option<CertifiedKey>,
         trusted: Option<Vec<CertificateDer<'static>>>,
     ) -> Result<Self, TlsError> {
-        // A list may also name what rustls lacks, such as TLSv1.1: it is an upper limit.
+        // A list only restricts what may be used, so it may also name items that rustls lacks, such as TLSv1.1.
         let allows = |list: &[String], name: &str| {
             list.is_empty() || list.iter().any(|item| item.eq_ignore_ascii_case(name))
         };
@@ -77,7 +77,7 @@ impl Credentials {
         })
     }
 
-    /// The own certificate and its issuers; empty without a key store.
+    /// The key store's certificate and its issuers; empty without a key store.
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         self.identity
             .as_ref()
@@ -89,7 +89,7 @@ impl Credentials {
         self.trusted.as_deref().unwrap_or_default()
     }
 
-    /// The configuration of a client. Without a trust store it reads the system's roots.
+    /// Builds a client configuration. Without a trust store, it reads the system's root certificates.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
         self.client_config_with(self.server_verifier()?)
     }
@@ -119,7 +119,7 @@ impl Credentials {
         Ok(Arc::new(config))
     }
 
-    /// The configuration of a server. It never trusts the system's roots for client certificates.
+    /// Builds a server configuration. A server never trusts the system's root certificates for client certificates.
     pub fn server_config(&self, client_auth: ClientAuth) -> Result<Arc<ServerConfig>, TlsError> {
         let Some(resolver) = self.resolver() else {
             let text = "TLS needs a certificate and its private key: set ssl.keystore.location, or create them with `chronik tls init`";
@@ -148,7 +148,7 @@ impl Credentials {
         Ok(Arc::new(config))
     }
 
-    /// Without a trust store it reads the system's roots.
+    /// Builds the verifier for server certificates. Without a trust store, it reads the system's root certificates.
     pub(crate) fn server_verifier(&self) -> Result<ServerVerifier, TlsError> {
         let trusted = self.trusted.clone();
         let trusted = trusted.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);

@@ -1,5 +1,4 @@
-//! The TLS state of one listener: its current keys and certificates, which a reload replaces for new
-//! connections only.
+//! The TLS state of one listener: its current keys and certificates. A reload replaces them for new connections only.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,9 +23,9 @@ use crate::stream::{self, ReadHalf, WriteHalf};
 /// Whether a context also opens connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It only accepts them.
+    /// The context only accepts connections.
     Server,
-    /// It does both, with one certificate.
+    /// The context accepts and opens connections, with the same certificate.
     Peer,
 }
 
@@ -34,7 +33,7 @@ pub enum Role {
 pub struct TlsContext {
     settings: TlsSettings,
     current: RwLock<Arc<Stores>>,
-    /// Handshake steps may use half of the processors.
+    /// Limits the concurrent handshake steps to half of the processors.
     steps: Arc<Semaphore>,
     failed_handshakes: AtomicU64,
 }
@@ -42,16 +41,16 @@ pub struct TlsContext {
 /// A connection after its handshake.
 #[derive(Debug)]
 pub struct Established<R, W> {
-    /// Its read half.
+    /// The read half of the connection.
     pub reader: ReadHalf<R>,
-    /// Its write half.
+    /// The write half of the connection.
     pub writer: WriteHalf<W>,
     /// The subject of the peer's verified certificate, if it presented one.
     pub peer_subject: Option<String>,
-    /// The end of that certificate's validity, in seconds since 1970.
+    /// The end of the peer certificate's validity, in seconds since 1970.
     pub peer_not_after: Option<u64>,
-    /// The SHA-256 of the server's certificate, for channel binding (after RFC 5929). The two ends have
-    /// different values if a proxy with another certificate is between them.
+    /// The SHA-256 of the server's certificate, for channel binding (modelled on RFC 5929). The two ends have different
+    /// values if a proxy with another certificate is between them.
     pub binding: Vec<u8>,
 }
 
@@ -80,14 +79,14 @@ impl TlsContext {
         Arc::clone(&self.current.read())
     }
 
-    /// The stores in use with one of them read again, for [`Self::replace`]; `None` if its files are
-    /// unchanged. Blocks on the file system.
+    /// Reloads the store of `kind`, and returns the updated stores for [`Self::replace`]. Returns `None` if the store's
+    /// files are unchanged. Blocks on the file system.
     pub fn read_changed(&self, kind: StoreKind) -> Result<Option<Arc<Stores>>, TlsError> {
         let changed = self.stores().with_changed(&self.settings, kind)?;
         Ok(changed.map(Arc::new))
     }
 
-    /// Uses other stores for new connections.
+    /// Uses `stores` for new connections.
     pub fn replace(&self, stores: Arc<Stores>) {
         *self.current.write() = stores;
     }
@@ -97,7 +96,7 @@ impl TlsContext {
         Arc::clone(&self.stores().credentials)
     }
 
-    /// The number of failed handshakes as a server, without connections that sent nothing.
+    /// The number of failed server handshakes, excluding connections that sent nothing.
     pub fn failed_handshakes(&self) -> u64 {
         self.failed_handshakes.load(Ordering::Relaxed)
     }
@@ -138,7 +137,7 @@ impl TlsContext {
         self.establish(engine, None, read, write).await
     }
 
-    /// `server_certificate` is `None` if the peer is the server.
+    /// Runs the handshake for either role. `server_certificate` is `None` if the peer is the server.
     async fn establish<R, W>(
         &self,
         engine: Engine,

@@ -3,8 +3,8 @@
 //! ```text
 //! tag u8, length (one byte below 0x80, or 0x80 + n and n bytes), content
 //! ```
-//! It keeps the encoded form of what it reads, and accepts what the `der` crate refuses in real stores:
-//! object identifiers of any length, and every string type.
+//! The reader keeps the encoded form of each element. It accepts two things that occur in real stores and that the
+//! `der` crate rejects: object identifiers of any length, and every string type.
 //! Absent: BER's indefinite lengths, and tags of more than one byte.
 
 use crate::error::StoreError;
@@ -16,7 +16,7 @@ pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const OID: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(crate) const SET: u8 = 0x31;
-/// `[0]`, constructed. Add `n` for `[n]`.
+/// The tag of a constructed `[0]`. Add `n` for `[n]`.
 pub(crate) const CONTEXT: u8 = 0xa0;
 
 pub(crate) type Result<T> = std::result::Result<T, StoreError>;
@@ -80,7 +80,7 @@ impl<'a> Der<'a> {
         is_present.then(|| self.take(tag)).transpose()
     }
 
-    /// The elements inside the next one.
+    /// Returns a reader for the elements inside the next element, which must have this tag.
     pub(crate) fn enter(&mut self, tag: u8) -> Result<Self> {
         self.take(tag).map(Self)
     }

@@ -1,5 +1,5 @@
-//! A distinguished name as Java's `X500Principal::getName` writes it (RFC 2253), because Kafka's
-//! principals, and so its ACLs, use that text.
+//! Formats a distinguished name as Java's `X500Principal::getName` does (RFC 2253), because Kafka uses that text in
+//! principals and therefore in ACLs.
 
 use crate::der::{self, Der, Element, SET};
 
@@ -58,7 +58,8 @@ fn attribute(oid: &str, value: Element<'_>) -> String {
     }
 }
 
-/// `None` for other types and for invalid text, so that two different names never look alike.
+/// Decodes a string value. Returns `None` for other types and for invalid text, so that two different names are never
+/// formatted the same.
 fn string(value: Element<'_>) -> Option<String> {
     match value.tag {
         // UTF8String, PrintableString, IA5String and GeneralString.

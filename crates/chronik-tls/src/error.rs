@@ -23,15 +23,15 @@ pub(crate) enum StoreError {
     Malformed,
     /// The password is wrong or missing.
     Password,
-    /// It is encrypted or signed with an algorithm that is not supported.
+    /// The store is encrypted or signed with an unsupported algorithm.
     Algorithm,
     /// A PEM key has OpenSSL's traditional encryption.
     TraditionalEncryption,
-    /// It is a JCEKS store.
+    /// The store is a JCEKS store.
     Jceks,
 }
 
-/// Continues a sentence about a certificate with its fault.
+/// Describes what is wrong with a certificate, as the predicate of a sentence, such as "has expired".
 pub(crate) fn explain(error: &CertificateError) -> String {
     use CertificateError as E;
     match error {

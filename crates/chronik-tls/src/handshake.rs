@@ -1,6 +1,6 @@
-//! Runs a TLS handshake, and says in plain words why one failed.
+//! Runs a TLS handshake, and explains a failure in plain words.
 //!
-//! Signatures take up to milliseconds, so each step runs on a blocking thread, and only a few at a time.
+//! A signature can take milliseconds, so each step runs on a blocking thread, and only a few steps run at a time.
 
 use std::fmt;
 use std::io;
@@ -15,13 +15,13 @@ use tokio::sync::Semaphore;
 use crate::error::explain;
 use crate::session::{INCOMING_BYTES_MAX, Session};
 
-/// The time for a whole handshake.
+/// The timeout for a whole handshake.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 2 << 10;
 /// The fatal alert `unexpected_message`. Kafka clients recognise it as the response of a TLS port.
 const NOT_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 10];
 
-/// Whether the first bytes of a connection, one or more, are those of a TLS handshake record.
+/// Whether the first bytes of a connection (at least one) begin a TLS handshake record.
 pub fn looks_like_tls(first: &[u8]) -> bool {
     matches!(first, [22] | [22, 3, ..])
 }
@@ -35,14 +35,14 @@ pub enum HandshakeError {
     Io(io::Error),
     /// The peer's first bytes are not TLS.
     NotTls,
-    /// It took too long.
+    /// The handshake did not finish within the timeout.
     TimedOut,
-    /// One of the two ends refused the other.
+    /// One end rejected the other.
     Refused(Error),
 }
 
 impl HandshakeError {
-    /// Whether this end refused the peer's certificate, or its lack of one.
+    /// Whether this end rejected the peer because its certificate was invalid or missing.
     pub fn is_of_peer_certificate(&self) -> bool {
         matches!(
             self,
@@ -79,14 +79,14 @@ impl fmt::Display for HandshakeError {
 
 impl std::error::Error for HandshakeError {}
 
-/// Completes the handshake of a new session. `steps` limits the steps that run at a time.
+/// Completes the handshake of a new session. `steps` limits how many handshake steps run concurrently.
 pub(crate) async fn run(
     mut session: Session,
     read: &mut (impl AsyncRead + Unpin),
     write: &mut (impl AsyncWrite + Unpin),
     steps: &Arc<Semaphore>,
 ) -> Result<Session, HandshakeError> {
-    // A client begins with its hello.
+    // A client starts by sending its ClientHello.
     let mut has_work = session.state().wants_write();
     let mut has_received = false;
     loop {
@@ -120,7 +120,7 @@ pub(crate) async fn run(
             (Ok(0), true) => return Err(HandshakeError::Io(io::ErrorKind::UnexpectedEof.into())),
             (Err(error), true) => return Err(HandshakeError::Io(error)),
             (Ok(_), false) if !matches!(session.incoming[0], 21 | 22) => {
-                // The failure is the same whether the peer gets the alert or not.
+                // A write error is ignored, because the handshake fails whether or not the peer receives the alert.
                 let _ = write.write_all(&NOT_TLS_ALERT).await;
                 return Err(HandshakeError::NotTls);
             }

@@ -1,4 +1,4 @@
-//! Whether a certificate names a host. As in Java, the common name counts where there is no DNS name.
+//! Checks whether a certificate names a host. As in Java, the common name is used if the certificate has no DNS name.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,7 @@ use x509_cert::ext::pkix::name::GeneralName;
 
 use crate::certificate::Certificate;
 
-/// Only the alternative names that webpki reads, which are those that name constraints cover.
+/// Checks only the alternative names that webpki reads, which are the names that name constraints cover.
 pub(crate) fn verify_strictly(
     der: &CertificateDer<'_>,
     name: &ServerName<'_>,
@@ -18,7 +18,7 @@ pub(crate) fn verify_strictly(
     verify_server_name(&ParsedCertificate::try_from(der)?, name)
 }
 
-/// Also the names of a certificate that webpki cannot read, and the common name.
+/// Like [`verify_strictly`], but also checks the common name, and the names of a certificate that webpki cannot parse.
 pub(crate) fn verify(der: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
     let Err(strict) = verify_strictly(der, name) else {
         return Ok(());
@@ -57,7 +57,7 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
         .ok()
 }
 
-/// A leading `*` stands for one label.
+/// Whether `pattern` matches `host`. A leading `*` matches one label.
 fn covers(pattern: &str, host: &str) -> bool {
     match pattern.strip_prefix("*.").zip(host.split_once('.')) {
         Some((domain, (_, rest))) => domain.contains('.') && domain.eq_ignore_ascii_case(rest),

@@ -16,16 +16,16 @@ use crate::error::StoreError;
 use crate::keystore::{Entries, Key};
 
 pub(crate) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
-/// The object identifier of the scheme of [`decrypt_key`].
+/// The object identifier of the encryption scheme that [`decrypt_key`] handles.
 pub(crate) const KEY_PROTECTOR: &str = "1.3.6.1.4.1.42.2.17.1.1";
-/// A constant of the format, which the digest of a store covers.
+/// A constant of the JKS format, which is included in a store's digest.
 const PHRASE: &[u8] = b"Mighty Aphrodite";
 const KEY_ENTRY: usize = 1;
 const TRUSTED_ENTRY: usize = 2;
 
 type Digest = [u8; SHA1_OUTPUT_LEN];
 
-/// Without a password the integrity is not checked, as in Java.
+/// Reads the entries of a store. As in Java, the integrity check is skipped if there is no password.
 pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Entries> {
     let mut reader = Reader(bytes);
     reader.take(MAGIC.len())?;
@@ -62,7 +62,8 @@ pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Entries>
     }
 }
 
-/// Decrypts a salt, a key under a stream of chained digests, and the digest of the plain key.
+/// Decrypts a protected key. `data` consists of a salt, the key XORed with a stream of chained digests, and the digest
+/// of the plain key.
 pub(crate) fn decrypt_key(data: &[u8], password: &str) -> der::Result<Vec<u8>> {
     let (salt, rest): (&Digest, _) = data.split_first_chunk().ok_or(StoreError::Malformed)?;
     let (encrypted, stored): (_, &Digest) = rest.split_last_chunk().ok_or(StoreError::Malformed)?;
@@ -102,7 +103,7 @@ impl<'a> Reader<'a> {
         Ok(digits.fold(0, |n, digit| (n << 8) | usize::from(*digit)))
     }
 
-    /// A length of `length_bytes`, and that much content.
+    /// Reads a length field of `length_bytes` bytes, and then that many bytes of content.
     fn sized(&mut self, length_bytes: usize) -> der::Result<&'a [u8]> {
         let length = self.number(length_bytes)?;
         self.take(length)

@@ -13,7 +13,7 @@ use crate::{jks, pbe, pem, pkcs12, private_key};
 pub(crate) struct Entries {
     pub(crate) certificates: Vec<CertificateDer<'static>>,
     pub(crate) keys: Vec<Key>,
-    /// The positions of the certificates that a PKCS#12 or JKS store has only as part of a key's chain.
+    /// The positions of the certificates that a PKCS#12 or JKS store contains only as part of a key's chain.
     pub(crate) issuers: Vec<usize>,
 }
 
@@ -26,18 +26,19 @@ pub(crate) enum Key {
     Sec1(Vec<u8>),
 }
 
-/// Why a store has no key and certificate that belong together.
+/// Why a store has no matching key and certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum KeyError {
     NoKey,
     NoCertificate,
     Decryption(StoreError),
-    /// No key is of a supported type and matches a certificate.
+    /// No key both has a supported type and matches a certificate.
     Mismatch,
 }
 
 impl Entries {
-    /// The content decides the format: Kafka's default type is JKS, under which Java also reads PKCS#12.
+    /// Detects the format from the content, because Kafka's default store type is JKS, and Java also reads PKCS#12
+    /// files under that type.
     pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Self> {
         // The comments between PEM blocks may be in any encoding.
         let text = chronik_io::text::decode(bytes);
@@ -68,8 +69,8 @@ impl Entries {
             .collect()
     }
 
-    /// The first key that has a certificate, with that certificate and its issuers. Of several
-    /// certificates for one key, the one that expires last is used.
+    /// Returns the first key that has a certificate, together with that certificate and its issuers. If the key has
+    /// several certificates, the one that expires last is used.
     pub(crate) fn certified_key(&self, password: &str) -> Result<CertifiedKey, KeyError> {
         let all = self.certificates.iter();
         let all: Vec<_> = all
@@ -112,7 +113,8 @@ impl Key {
 
 type Entry<'a> = (&'a CertificateDer<'static>, Certificate<'a>);
 
-/// The leaf and its issuers. A key store may also hold unrelated and repeated certificates.
+/// Collects the leaf and its issuers. A key store may also hold unrelated and duplicate certificates, which are
+/// skipped.
 fn chain<'a>(leaf: Entry<'a>, all: &[Entry<'a>]) -> Vec<CertificateDer<'static>> {
     let (mut chain, mut next) = (vec![leaf], 0);
     while let Some(issuer) = chain.get(next).map(|(_, certificate)| certificate.issuer) {

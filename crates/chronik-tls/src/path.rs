@@ -1,12 +1,12 @@
-//! Validates the certification paths that webpki refuses for their form and that Java accepts:
+//! Validates the certification paths that Java accepts but webpki rejects because they have one of these forms:
 //!
 //! - the peer's certificate is of version 1 (`openssl x509 -req` without extensions), or has `CA:TRUE`
 //!   (`openssl req -x509`);
 //! - a certificate has critical policies or key identifiers, or the usage `anyExtendedKeyUsage`;
 //! - a signature is RSASSA-PSS with other parameters than webpki's.
 //!
-//! A path without one of these is never accepted here; the search then only names what is wrong with it.
-//! Absent: name constraints. No path through a CA that has any is valid here.
+//! A path without one of these forms is never accepted here; the search then only reports what is wrong with it.
+//! Absent: name constraints. A path through a CA with name constraints is never valid here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +18,14 @@ use crate::certificate::{Certificate, Purpose};
 use crate::error::TlsError;
 use crate::signature::has_signed_certificate;
 
-/// Limits the work that an unauthenticated peer can cause, and so the length of a path.
+/// The maximum number of signatures to verify. It limits the work that an unauthenticated peer can cause, and therefore
+/// the length of a path.
 const SIGNATURES_MAX: usize = 12;
 const SUPPORTED: &str = "each signature in its chain must be Ed25519, or use SHA-256, SHA-384 or SHA-512 with P-256, P-384, P-521 or RSA of at least 2048 bits";
 
 /// Why no path is valid.
 pub(crate) enum PathError {
-    /// The path has name constraints, or none of the listed forms, so webpki's result stands.
+    /// The path has name constraints, or has none of the forms that this module lists, so webpki's result applies.
     NotApplicable,
     Invalid(CertificateError),
 }
@@ -35,11 +36,11 @@ impl From<CertificateError> for PathError {
     }
 }
 
-/// The certificates from which a path is built, and what it must be valid for.
+/// The certificates from which a path is built, and the purpose and time for which it must be valid.
 pub(crate) struct Search<'a> {
     /// The CAs of the trust store.
     pub(crate) anchors: &'a [Certificate<'a>],
-    /// The further certificates that the peer has sent.
+    /// The additional certificates that the peer has sent.
     pub(crate) intermediates: &'a [Certificate<'a>],
     pub(crate) purpose: Purpose,
     pub(crate) now: UnixTime,
@@ -57,8 +58,9 @@ impl Search<'_> {
         }
     }
 
-    /// `depth` is the number of intermediates from the peer's certificate up to and with this one.
-    /// Returns whether an intermediate above it has one of the listed forms.
+    /// Finds a valid path from `certificate` to an anchor, and returns whether an intermediate above `certificate` has
+    /// one of the forms that this module lists. `depth` is the number of intermediates from the peer's certificate up
+    /// to and including `certificate`.
     fn find_issuer(
         &self,
         certificate: &Certificate<'_>,
@@ -67,7 +69,8 @@ impl Search<'_> {
     ) -> Result<bool, PathError> {
         let anchors = self.anchors.iter().map(|anchor| (anchor, true));
         let sent = self.intermediates.iter().map(|sent| (sent, false));
-        // A self-signed certificate would otherwise be its own issuer, again and again.
+        // Exclude the certificate itself, because a self-signed certificate would otherwise be its own issuer at every
+        // level.
         let sent = sent
             .filter(|(sent, _)| sent.may_issue_below(depth) && sent.signed != certificate.signed);
         let issuers = anchors.chain(sent);

@@ -11,10 +11,10 @@ use crate::der::{self, Der, INTEGER, OCTET_STRING, SEQUENCE};
 use crate::error::StoreError;
 use crate::jks;
 
-/// More iterations would keep a node from starting for minutes.
+/// More iterations would delay a node's start by minutes.
 const ITERATIONS_MAX: u32 = 10_000_000;
 
-/// What a derived key is for, with the numbers of RFC 7292.
+/// The purpose of a derived key, numbered as in RFC 7292.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose {
     Key = 1,
@@ -24,7 +24,7 @@ pub(crate) enum Purpose {
 
 type Cipher = fn(&[u8], &[u8], &[u8]) -> der::Result<Vec<u8>>;
 
-/// The PKCS#8 key inside an EncryptedPrivateKeyInfo.
+/// Decrypts the PKCS#8 key inside an EncryptedPrivateKeyInfo.
 pub(crate) fn decrypt_key(encrypted: &[u8], password: &str) -> der::Result<Vec<u8>> {
     let mut info = Der(encrypted).sequence()?;
     let (algorithm, data) = (info.sequence()?, info.take(OCTET_STRING)?);
@@ -54,7 +54,7 @@ pub(crate) fn decrypt(mut algorithm: Der<'_>, data: &[u8], password: &str) -> de
         "1.2.840.113549.1.5.13" => pbes2(parameters, data, password),
         _ => Err(StoreError::Algorithm),
     }?;
-    // One wrong password in 256 yields valid padding.
+    // Check the structure too, because one wrong password in 256 yields valid padding.
     let mut content = Der(&plain);
     match content.take(SEQUENCE).is_ok() && content.is_empty() {
         true => Ok(plain),

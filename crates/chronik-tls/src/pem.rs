@@ -1,4 +1,4 @@
-//! Reads PEM text. Line breaks do not matter, because a value in a properties file has none.
+//! Reads PEM text. Line breaks are optional, because a value in a properties file has none.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -35,7 +35,7 @@ fn decode(body: &str) -> der::Result<Vec<u8>> {
     if body.contains("Proc-Type:") {
         return Err(StoreError::TraditionalEncryption);
     }
-    // An environment variable often has `\n` for a line break.
+    // An environment variable often contains a literal backslash and `n` instead of a line break.
     let body = body.replace("\\n", "").replace("\\r", "");
     let digits: String = body.split_whitespace().collect();
     STANDARD.decode(digits).map_err(|_| StoreError::Malformed)

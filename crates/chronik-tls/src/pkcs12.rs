@@ -17,10 +17,11 @@ const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
 const KEY_BAG: &str = "1.2.840.113549.1.12.10.1.1";
 const ENCRYPTED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
 const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
-/// The attributes of a key's own certificate, and of one that keytool has imported as trusted.
+/// The attributes that mark a certificate as an entry of the store: a key's own certificate, or one that keytool has
+/// imported as trusted.
 const OF_AN_ENTRY: [&str; 2] = ["1.2.840.113549.1.9.21", "2.16.840.1.113894.746875.1.1"];
 
-/// Without a password the integrity is not checked, as in Java.
+/// Reads the entries of a store. As in Java, the integrity check is skipped if there is no password.
 pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Entries> {
     let mut pfx = Der(bytes).sequence()?;
     pfx.take(INTEGER)?;

@@ -1,5 +1,5 @@
-//! Makes a signer of a private key. ring signs with RSA, P-256, P-384 and Ed25519, and the `p521`
-//! crate with P-521.
+//! Creates a signer from a private key. The `ring` crate signs with RSA, P-256, P-384 and Ed25519, and the `p521` crate
+//! with P-521.
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub(crate) fn signer(
     is_match.then_some(signer)
 }
 
-/// `None` for a key of another type.
+/// Returns `None` if the key is not an elliptic curve key.
 fn elliptic_curve_key<'a>(key: &'a PrivateKeyDer<'_>) -> Option<EcPrivateKey<'a>> {
     let encoded = match key {
         PrivateKeyDer::Pkcs8(_) => PrivateKeyInfo::try_from(key.secret_der()).ok()?.private_key,
@@ -81,7 +81,7 @@ impl Signer for P521Key {
     }
 }
 
-/// Shows no key.
+/// The output omits the key.
 impl fmt::Debug for P521Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("P521Key")

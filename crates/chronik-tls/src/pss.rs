@@ -1,8 +1,8 @@
-//! Verifies a certificate's RSASSA-PSS signature (RFC 8017) with the parameters that it names.
+//! Verifies a certificate's RSASSA-PSS signature (RFC 8017) with the parameters that the certificate specifies.
 //!
-//! ring verifies only a salt of the digest's length, and OpenSSL before 3.1 signs with the longest
-//! salt that fits. All inputs are public, so nothing here needs constant time.
-//! Absent: SHA-1, a mask with another hash function, and other salts with keys above 4,096 bits.
+//! The `ring` crate verifies only a salt of the digest's length, but OpenSSL before 3.1 signs with the longest salt
+//! that fits. All inputs are public, so nothing here needs to run in constant time. Absent: SHA-1, a mask with another
+//! hash function, and other salt lengths with keys above 4,096 bits.
 
 use crypto_bigint::modular::runtime_mod::{DynResidue, DynResidueParams};
 use crypto_bigint::{Encoding as _, U64, U4096};
@@ -11,7 +11,7 @@ use ring::signature::{self, RsaParameters, UnparsedPublicKey};
 
 use crate::der::{CONTEXT, Der, INTEGER};
 
-/// The object identifier of both the signature and a key that is restricted to it.
+/// The object identifier of both the signature algorithm and a key that is restricted to that algorithm.
 pub(crate) const RSASSA_PSS: &str = "1.2.840.113549.1.1.10";
 const MGF1: &str = "1.2.840.113549.1.1.8";
 const SALT_BYTES_DEFAULT: u32 = 20;
@@ -38,7 +38,7 @@ static HASHES: [(&str, &Algorithm, &RsaParameters); 3] = [
 /// The parameters of a signature.
 pub(crate) struct Pss {
     hash: &'static Algorithm,
-    /// ring's verification for the same hash function.
+    /// The verification algorithm of `ring` for the same hash function.
     standard: &'static RsaParameters,
     salt_bytes: usize,
 }
@@ -64,7 +64,7 @@ impl Pss {
         })
     }
 
-    /// `key` is an RSAPublicKey.
+    /// Verifies `signature` over `message`. `key` is a DER-encoded RSAPublicKey.
     pub(crate) fn verify(&self, key: &[u8], message: &[u8], signature: &[u8]) -> bool {
         if self.salt_bytes == self.hash.output_len() {
             let key = UnparsedPublicKey::new(self.standard, key);
@@ -75,7 +75,7 @@ impl Pss {
         is_valid == Some(true)
     }
 
-    /// EMSA-PSS-VERIFY, section 9.1.2, for an encoded message of `bits`.
+    /// EMSA-PSS-VERIFY (RFC 8017, section 9.1.2) for an encoded message that is `bits` bits long.
     fn matches(&self, encoded: &[u8], bits: usize, message: &[u8]) -> Option<bool> {
         let rest = encoded.strip_suffix(&[0xbc])?;
         let (masked, seed) = rest.split_at(rest.len().checked_sub(self.hash.output_len())?);
@@ -92,7 +92,8 @@ impl Pss {
     }
 }
 
-/// RSAVP1, section 5.2.2: the encoded message, and its length in bits, one less than the modulus has.
+/// RSAVP1 (RFC 8017, section 5.2.2). Returns the encoded message and its length in bits, which is one less than the
+/// length of the modulus.
 fn recover(key: &[u8], signature: &[u8]) -> Option<(Vec<u8>, usize)> {
     let mut fields = Der(key).sequence().ok()?;
     let modulus = U4096::from_be_slice(&padded(fields.take(INTEGER).ok()?, U4096::BYTES)?);
@@ -113,7 +114,7 @@ fn recover(key: &[u8], signature: &[u8]) -> Option<(Vec<u8>, usize)> {
     (encoded.bits() <= bits).then_some((bytes, bits))
 }
 
-/// A big-endian number in exactly `bytes`; `None` if it is larger.
+/// Pads a big-endian number to exactly `bytes` bytes. Returns `None` if it does not fit.
 fn padded(number: &[u8], bytes: usize) -> Option<Vec<u8>> {
     let digits = number.strip_prefix(&[0]).unwrap_or(number);
     Some([&vec![0; bytes.checked_sub(digits.len())?], digits].concat())

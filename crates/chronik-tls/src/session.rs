@@ -10,16 +10,16 @@ use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
 use rustls::{CommonState, Error};
 use tokio::io::ReadBuf;
 
-/// The most plaintext in one record.
+/// The maximum plaintext size of one TLS record.
 pub const RECORD_BYTES: usize = 16 << 10;
-/// The most that one record adds to its plaintext, for the supported cipher suites.
+/// The maximum number of bytes that a TLS record adds to its plaintext, for the supported cipher suites.
 pub(crate) const RECORD_OVERHEAD: usize = 29;
-/// The most bytes of an incomplete record or handshake message. Java's limit for a message is 32 KiB.
+/// The maximum size of an incomplete record or handshake message. Java's limit for a message is 32 KiB.
 pub(crate) const INCOMING_BYTES_MAX: usize = 36 << 10;
-/// The most bytes of alerts and key updates that may wait for the next write.
+/// The maximum size of the alerts and key updates that may wait for the next write.
 pub(crate) const CONTROL_BYTES_MAX: usize = 1 << 10;
 
-/// One end of a connection.
+/// The rustls connection of a client or a server.
 pub(crate) enum Engine {
     Client(Box<UnbufferedClientConnection>),
     Server(Box<UnbufferedServerConnection>),
@@ -35,10 +35,10 @@ pub(crate) struct Session {
     failure: Option<Error>,
 }
 
-/// What processing has produced.
+/// The output from processing received records.
 #[derive(Default)]
 pub(crate) struct Output {
-    /// Decrypted bytes for which the reader had no space, from `plaintext_start` on.
+    /// The decrypted bytes that did not fit in the reader's buffer. The unread ones begin at `plaintext_start`.
     plaintext: Vec<u8>,
     plaintext_start: usize,
     /// Handshake messages and alerts, which must be sent before any later record.
@@ -75,7 +75,8 @@ impl Session {
         self.run_on_incoming(Then::Nothing).map(drop)
     }
 
-    /// Decrypts `bytes`, which begin with [`Self::incoming`], into `to`, and keeps what is left of both.
+    /// Decrypts `bytes`, which must begin with [`Self::incoming`], into `to`. Keeps the unprocessed input, and the
+    /// plaintext that does not fit.
     pub(crate) fn decrypt(&mut self, bytes: &mut [u8], to: &mut ReadBuf<'_>) -> io::Result<()> {
         let (consumed, _) = self.run(bytes, to, Then::Nothing).map_err(invalid)?;
         self.incoming = bytes[consumed..].to_vec();
@@ -98,7 +99,8 @@ impl Session {
         self.run_on_incoming(Then::Close(to)).map_err(invalid)
     }
 
-    /// rustls refers to the fragments of a handshake message by position, so it always gets `incoming`.
+    /// Runs the state machine on `incoming`. rustls refers to the fragments of a handshake message by position, so it
+    /// must be given that buffer on every call.
     fn run_on_incoming(&mut self, then: Then<'_>) -> Result<usize, Error> {
         let mut incoming = std::mem::take(&mut self.incoming);
         let (consumed, written) = self.run(&mut incoming, &mut ReadBuf::new(&mut []), then)?;
@@ -109,7 +111,7 @@ impl Session {
         Ok(written)
     }
 
-    /// Returns the bytes consumed from `bytes`, and those that `then` wrote.
+    /// Returns the number of bytes consumed from `bytes`, and the number of bytes that `then` wrote.
     fn run(
         &mut self,
         bytes: &mut [u8],
@@ -117,7 +119,7 @@ impl Session {
         mut then: Then<'_>,
     ) -> Result<(usize, usize), Error> {
         let mut consumed = 0;
-        // After a failure, only the alert that reports it is fetched.
+        // After a failure, the loop continues only to fetch the alert that reports the failure.
         while self.failure.is_none() || self.state().wants_write() {
             let rest = &mut bytes[consumed..];
             let (discard, step) = match &mut self.engine {
@@ -143,7 +145,7 @@ impl Session {
 }
 
 impl Output {
-    /// Moves kept plaintext to a reader.
+    /// Moves buffered plaintext into `to`.
     pub(crate) fn read(&mut self, to: &mut ReadBuf<'_>) {
         let kept = &self.plaintext[self.plaintext_start..];
         let count = kept.len().min(to.remaining());
@@ -154,7 +156,8 @@ impl Output {
         }
     }
 
-    /// Handles one state. Returns the bytes to discard and, if it was the last state, the bytes written.
+    /// Handles one rustls state. Returns the number of bytes to discard and, if this was the last state, the number of
+    /// bytes written.
     fn step<Data>(
         &mut self,
         status: UnbufferedStatus<'_, '_, Data>,
@@ -213,7 +216,7 @@ impl Output {
         (discard, step)
     }
 
-    /// Moves the control messages to the start of `records`; returns their length and the rest.
+    /// Moves the control messages to the start of `records`. Returns their length and the rest of the buffer.
     fn flush_control<'a>(&mut self, records: &'a mut [u8]) -> Result<(usize, &'a mut [u8]), Error> {
         let control = std::mem::take(&mut self.control);
         let split = records.split_at_mut_checked(control.len());

@@ -16,10 +16,10 @@ use crate::config::Credentials;
 use crate::error::{StoreError, TlsError};
 use crate::keystore::{Entries, KeyError};
 
-/// Far more than a bundle of all public roots.
+/// The maximum size of a store file, which is far more than a bundle of all public roots.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Where keys or certificates are.
+/// The source of keys or certificates.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Store {
     /// A PEM, PKCS#12 or JKS file.
@@ -28,25 +28,25 @@ pub enum Store {
     Pem(String),
 }
 
-/// One of the two stores.
+/// Selects the key store or the trust store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StoreKind {
-    /// The own certificate and its private key.
+    /// This end's certificate and its private key.
     Key,
     /// The trusted certificates.
     Trust,
 }
 
 impl StoreKind {
-    /// Both, in the order of their values.
+    /// Both kinds, in the order of their discriminants.
     pub const ALL: [Self; 2] = [Self::Key, Self::Trust];
 }
 
 /// The TLS settings of a listener or a client. The default verifies a server with the system's roots.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct TlsSettings {
-    /// `ssl.keystore.location` or `ssl.keystore.certificate.chain`: the own certificate, and its private
-    /// key unless [`Self::key`] has that.
+    /// `ssl.keystore.location` or `ssl.keystore.certificate.chain`: this end's certificate, and its private key unless
+    /// [`Self::key`] is set.
     pub keystore: Option<Store>,
     /// `ssl.keystore.key` or `ssl.key.location`.
     pub key: Option<Store>,
@@ -54,16 +54,16 @@ pub struct TlsSettings {
     pub keystore_password: Option<String>,
     /// `ssl.key.password`; by default the key store's password.
     pub key_password: Option<String>,
-    /// `ssl.truststore.location` or `ssl.truststore.certificates`; `None` is the system's roots.
+    /// `ssl.truststore.location` or `ssl.truststore.certificates`; `None` means the system's root certificates.
     pub truststore: Option<Store>,
     /// `ssl.truststore.password`
     pub truststore_password: Option<String>,
-    /// Whether a client accepts a trusted certificate for any host: an empty
-    /// `ssl.endpoint.identification.algorithm`.
+    /// Whether a client accepts a trusted certificate for any host. An empty `ssl.endpoint.identification.algorithm`
+    /// enables this.
     pub skip_host_name_check: bool,
-    /// `ssl.enabled.protocols`; empty is TLS 1.2 and 1.3.
+    /// `ssl.enabled.protocols`; an empty list means TLS 1.2 and 1.3.
     pub protocols: Vec<String>,
-    /// `ssl.cipher.suites`; empty is all that are supported.
+    /// `ssl.cipher.suites`; an empty list means all supported suites.
     pub cipher_suites: Vec<String>,
 }
 
@@ -104,8 +104,8 @@ impl TlsSettings {
         self.load()?.client_config()
     }
 
-    /// Like [`Self::client_config`], for an identity provider. A system without root certificates, such as the
-    /// container image, gets Mozilla's.
+    /// Like [`Self::client_config`], but for connections to an identity provider. On a system without root
+    /// certificates, such as the container image, it uses Mozilla's roots.
     pub fn web_client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
         self.load()?.web_client_config()
     }
@@ -115,7 +115,7 @@ impl TlsSettings {
         Credentials::new(self, self.load_identity()?, self.load_trusted()?)
     }
 
-    /// Whether both name the same certificate and private key.
+    /// Whether `self` and `other` name the same certificate and private key.
     pub fn has_key_of(&self, other: &Self) -> bool {
         (&self.keystore, &self.key, &self.key_password)
             == (&other.keystore, &other.key, &other.key_password)
@@ -184,7 +184,7 @@ impl TlsSettings {
     }
 }
 
-/// Shows no password and no key.
+/// The output omits passwords and keys.
 impl fmt::Debug for TlsSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TlsSettings")
@@ -226,7 +226,7 @@ impl Store {
     }
 }
 
-/// The path, and never the text, which may hold a key.
+/// Shows a file's path, but never inline text, which may contain a key.
 impl fmt::Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -242,8 +242,9 @@ impl fmt::Debug for Store {
     }
 }
 
-/// Tries a password as it is, and then as Kafka reads it from a properties file: trimmed, and with one
-/// backslash for two. A variable that was written for Kafka's image has that form.
+/// Tries a password as given, and then as Kafka would read it from a properties file: trimmed, and with each double
+/// backslash replaced by a single one. An environment variable that was written for Kafka's image has that escaped
+/// form.
 fn with_password<T, E>(
     password: Option<&str>,
     open: impl Fn(Option<&str>) -> Result<T, E>,

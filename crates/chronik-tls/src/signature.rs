@@ -1,5 +1,5 @@
-//! The signature algorithms of certificates and handshakes: ring's, and those that Java accepts and ring
-//! lacks: ECDSA with SHA-512 or on P-521, and RSASSA-PSS with any salt or with a key of its own type.
+//! The signature algorithms for certificates and handshakes. In addition to those of `ring`, it supports these that
+//! Java accepts: ECDSA with SHA-512 or on P-521, and RSASSA-PSS with any salt length or with a PSS-only key.
 //!
 //! Absent: SHA-1, SHA-224, SHA-3, RSA keys below 2,048 bits, DSA, Ed448 and other curves.
 
@@ -20,7 +20,7 @@ use crate::pss::{Pss, RSASSA_PSS};
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
-/// In TLS 1.3 a scheme means only its first algorithm, so P-521 comes first among those with SHA-512.
+/// In TLS 1.3, only the first algorithm of a scheme is used, so P-521 comes first among those with SHA-512.
 static ECDSA: [Ecdsa; 5] = [
     Ecdsa(Curve::P521, Hash::Sha512),
     Ecdsa(Curve::P384, Hash::Sha512),
@@ -36,7 +36,7 @@ static PSS_KEY_SCHEMES: [(u16, &RsaParameters); 3] = [
     (0x080b, &signature::RSA_PSS_2048_8192_SHA512),
 ];
 
-/// ring's algorithms come first, so that a peer with a choice uses them.
+/// The algorithms of `ring` come first, so that a peer that has a choice uses them.
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let ring = ring_provider().signature_verification_algorithms;
     let added = || ECDSA.iter().map(|one| (one.1.scheme(), one as Algorithm));
@@ -111,7 +111,8 @@ pub(crate) fn has_signed_certificate(
     }
     let is_of_key = |one: &&Algorithm| *one.public_key_alg_id() == *issuer.key_algorithm;
     let is_named = |one: &&Algorithm| *one.signature_alg_id() == *certificate.signature_algorithm;
-    // Another CA of the same name may have another type of key, which is no unsupported algorithm.
+    // Return `None` only if the key type or the algorithm is unknown. A mismatch between them is not an unsupported
+    // algorithm, because another CA with the same name may have another type of key.
     ALGORITHMS.all.iter().find(is_of_key)?;
     ALGORITHMS.all.iter().find(is_named)?;
     let mut algorithms = ALGORITHMS.all.iter().filter(is_of_key).filter(is_named);
@@ -133,7 +134,7 @@ pub(crate) fn has_pss_key(certificate: &Certificate<'_>) -> bool {
     oid.is_ok_and(|oid| oid == RSASSA_PSS)
 }
 
-/// A combination that RustCrypto verifies.
+/// A combination of curve and hash function that is verified with the RustCrypto crates.
 #[derive(Debug)]
 struct Ecdsa(Curve, Hash);
 
@@ -169,7 +170,8 @@ impl Ecdsa {
                 .verify_prehash(hash, &p256::ecdsa::Signature::from_der(der)?),
             Curve::P384 => p384::ecdsa::VerifyingKey::from_sec1_bytes(key)?
                 .verify_prehash(hash, &p384::ecdsa::Signature::from_der(der)?),
-            // The crate refuses a hash of less than half the field's 66 bytes. A leading zero keeps its value.
+            // The `p521` crate rejects a hash that is shorter than half of the field's 66 bytes. A leading zero
+            // lengthens the hash without changing its value.
             Curve::P521 => p521::ecdsa::VerifyingKey::from_sec1_bytes(key)?.verify_prehash(
                 &[&[0], hash].concat(),
                 &p521::ecdsa::Signature::from_der(der)?,
@@ -219,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_pss_key_signs_a_handshake_only_with_its_own_scheme() {
-        // keytool's self-signature has the form of a handshake's.
+        // keytool's self-signature has the same form as a handshake signature, so it can stand in for one.
         let store = pem::read(include_str!("../tests/data/chains/keytool-pss.pem")).unwrap();
         let own = Certificate::parse(&store.certificates[0]).unwrap();
         let is_signed = |scheme: u16, message: &[u8]| {

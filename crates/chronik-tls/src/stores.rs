@@ -1,7 +1,8 @@
-//! One version of a listener's key store and trust store, and the checks before it replaces another.
+//! One version of a listener's key store and trust store, and the checks to run before it replaces the previous
+//! version.
 //!
-//! No message contains the time, so a repeated check gives the same text.
-//! Absent: asking other nodes whether they accept a certificate, which the server does.
+//! No error message contains the current time, so a repeated check gives the same text. Absent: checking whether other
+//! nodes accept a certificate, which the server does.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::error::{TlsError, explain};
 use crate::settings::{StoreKind, TlsSettings};
 use crate::{host_name, path};
 
-/// Loaded stores with their rustls configurations, in use or not yet.
+/// Loaded stores with their rustls configurations. They may be in use, or be waiting to replace the current ones.
 pub struct Stores {
     /// The digests of the files, indexed by [`StoreKind`].
     digests: [Vec<u8>; 2],
@@ -34,12 +35,12 @@ impl Stores {
         client_auth: ClientAuth,
         role: Role,
     ) -> Result<Self, TlsError> {
-        // The digests come first, so that a file that changes during the load is loaded again.
+        // Compute the digests first, so that a file that changes during the load is loaded again.
         let digests = StoreKind::ALL.map(|kind| settings.digest(kind));
         Self::new(digests, settings.load()?, client_auth, role)
     }
 
-    /// These stores with one of them read again; `None` if its files are unchanged.
+    /// Returns a copy of these stores with the store of `kind` reloaded, or `None` if its files are unchanged.
     pub(crate) fn with_changed(
         &self,
         settings: &TlsSettings,
@@ -76,13 +77,13 @@ impl Stores {
         })
     }
 
-    /// The own certificate and its issuers.
+    /// This node's certificate and its issuers.
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         self.credentials.chain()
     }
 
-    /// Whether the own certificate has expired, or an intermediate of which no store has a newer one.
-    /// `now` is in seconds since 1970.
+    /// Whether this node's certificate has expired, or an intermediate has expired and neither store has a replacement
+    /// for it. `now` is in seconds since 1970.
     pub fn has_expired(&self, now: u64) -> bool {
         let (chain, trusted) = (parse(self.chain()), parse(self.credentials.trusted()));
         let is_current = |subject: &[u8]| {
@@ -93,9 +94,9 @@ impl Stores {
         chain[0].not_after < now || intermediates.any(|one| !is_current(one.subject))
     }
 
-    /// Checks another node's chain as handshakes in both directions would; without `host`, for any
-    /// host. The error continues a sentence about the certificate. `now` is in seconds since 1970.
-    /// Blocks on the file system if there is no trust store.
+    /// Checks another node's chain as handshakes in both directions would. Without `host`, the host name is not
+    /// checked. The error is the predicate of a sentence about the certificate. `now` is in seconds since 1970. Blocks
+    /// on the file system if there is no trust store.
     pub fn check_peer(
         &self,
         chain: &[CertificateDer<'_>],
@@ -119,8 +120,8 @@ impl Stores {
         verified.map_err(|error| describe(&error, "clientAuth"))
     }
 
-    /// Checks the own certificate as a client at `host` would, except for its CA. `now` is in seconds
-    /// since 1970.
+    /// Checks this node's certificate as a client that connects to `host` would, but without checking its CA. `now` is
+    /// in seconds since 1970.
     pub fn check_own(&self, host: Option<&str>, now: u64) -> Result<(), String> {
         let chain = parse(self.chain());
         let leaf = chain.first().expect("a server has a certificate");
@@ -135,8 +136,8 @@ impl Stores {
         host_name::verify(&self.chain()[0], &name).map_err(|error| describe(&error, "serverAuth"))
     }
 
-    /// Checks that a client that accepts the certificate of `previous` at one of `hosts` has no
-    /// reason to refuse this one, other than its CA. `now` is in seconds since 1970.
+    /// Checks that this certificate can replace that of `previous`: a client that accepts the previous certificate for
+    /// one of `hosts` must have no reason to reject this one, other than its CA. `now` is in seconds since 1970.
     pub fn check_succeeds(
         &self,
         previous: &Self,
@@ -185,7 +186,7 @@ fn parse<'a>(chain: &'a [CertificateDer<'_>]) -> Vec<Certificate<'a>> {
     all.expect("a store has only valid certificates")
 }
 
-/// `usage` is the extended key usage that was required.
+/// Describes a verification error. `usage` is the extended key usage that was required.
 fn describe(error: &Error, usage: &str) -> String {
     match error {
         Error::InvalidCertificate(

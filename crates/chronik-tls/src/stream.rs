@@ -1,7 +1,7 @@
 //! The two halves of a connection, plain or encrypted.
 //!
-//! Records are encrypted and decrypted in buffers of the thread, many per system call. Between calls a
-//! reader keeps about one record, and a writer keeps only what its socket did not take.
+//! Records are encrypted and decrypted in thread-local buffers, many per system call. Between calls, a reader keeps
+//! about one record, and a writer keeps only the bytes that its socket did not accept.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -18,7 +18,7 @@ use crate::session::{
     CONTROL_BYTES_MAX, INCOMING_BYTES_MAX, RECORD_BYTES, RECORD_OVERHEAD, Session,
 };
 
-/// The most plaintext of one write. It and its records stay in the processor's cache.
+/// The maximum plaintext size of one write. The plaintext and its records then fit in the CPU cache.
 pub const CHUNK_BYTES: usize = 8 * RECORD_BYTES;
 const RECORDS_BYTES: usize = CHUNK_BYTES + 8 * RECORD_OVERHEAD + 2 * CONTROL_BYTES_MAX;
 
@@ -30,32 +30,33 @@ thread_local! {
 /// The read half of a connection.
 #[derive(Debug)]
 pub enum ReadHalf<R = OwnedReadHalf> {
-    /// Without TLS.
+    /// A connection without TLS.
     Plain(R),
-    /// After a handshake.
+    /// A TLS connection after its handshake.
     Tls(TlsReader<R>),
 }
 
 /// The write half of a connection. With TLS, written bytes may need a flush.
 #[derive(Debug)]
 pub enum WriteHalf<W = OwnedWriteHalf> {
-    /// Without TLS.
+    /// A connection without TLS.
     Plain(W),
-    /// After a handshake.
+    /// A TLS connection after its handshake.
     Tls(TlsWriter<W>),
 }
 
-/// Decrypts. An end without `close_notify` is an ordinary end: all protocols here have frames.
+/// Decrypts the data from a socket. A close without `close_notify` counts as a normal end of stream, because all
+/// protocols here are framed.
 pub struct TlsReader<R> {
     socket: R,
     session: Arc<Mutex<Session>>,
 }
 
-/// Encrypts.
+/// Encrypts the data for a socket.
 pub struct TlsWriter<W> {
     socket: W,
     session: Arc<Mutex<Session>>,
-    /// Records that the socket has not taken yet, from `unsent_start` on.
+    /// The records that the socket has not accepted yet, starting at `unsent_start`.
     unsent: Vec<u8>,
     unsent_start: usize,
 }
@@ -76,21 +77,21 @@ pub(crate) fn split<R, W>(session: Session, read: R, write: W) -> (ReadHalf<R>, 
 }
 
 impl<W> WriteHalf<W> {
-    /// The socket, for its options.
+    /// The underlying socket, for access to its options.
     pub fn socket(&self) -> &W {
         match self {
             Self::Plain(socket) | Self::Tls(TlsWriter { socket, .. }) => socket,
         }
     }
 
-    /// The socket; unsent bytes are lost.
+    /// Returns the underlying socket, discarding any unsent bytes.
     pub fn into_socket(self) -> W {
         match self {
             Self::Plain(socket) | Self::Tls(TlsWriter { socket, .. }) => socket,
         }
     }
 
-    /// The bytes that wait for a flush.
+    /// The number of bytes that are waiting for a flush.
     pub fn unsent_bytes(&self) -> usize {
         match self {
             Self::Plain(_) => 0,
@@ -109,7 +110,7 @@ impl<R: AsyncRead + Unpin> TlsReader<R> {
                 if kept > INCOMING_BYTES_MAX {
                     return Poll::Ready(Err(io::Error::other("a TLS message is too large")));
                 }
-                // At most one record more than the caller wants is read, and so kept.
+                // Read at most one record more than the caller wants, so that at most that much stays buffered.
                 let end = (space + RECORD_BYTES).max(kept + 1024).min(records.len());
                 let mut received = ReadBuf::new(&mut records[kept..end]);
                 ready!(Pin::new(&mut self.socket).poll_read(cx, &mut received))?;
@@ -126,8 +127,8 @@ impl<R: AsyncRead + Unpin> TlsReader<R> {
 }
 
 impl<W: AsyncWrite + Unpin> TlsWriter<W> {
-    /// Once earlier records are sent, lets `fill` put up to `bytes_max` bytes into a buffer, and sends
-    /// them. `fill` returns how many. It is called only if the result is ready.
+    /// Flushes earlier records, then calls `fill` to put up to `bytes_max` bytes into a buffer, and sends them. `fill`
+    /// returns the number of bytes. It is not called if the result is `Pending`.
     pub fn poll_write_with(
         &mut self,
         cx: &mut Context<'_>,
@@ -144,7 +145,7 @@ impl<W: AsyncWrite + Unpin> TlsWriter<W> {
         })
     }
 
-    /// Sends the records that the socket has not taken yet.
+    /// Sends the records that the socket has not accepted yet.
     pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.unsent_start +=
             write_at_once(&mut self.socket, cx, &self.unsent[self.unsent_start..])?;
@@ -155,7 +156,8 @@ impl<W: AsyncWrite + Unpin> TlsWriter<W> {
         Poll::Ready(Ok(()))
     }
 
-    /// Makes records, and keeps what the socket does not take. Nothing may be unsent.
+    /// Sends the records that `make` produces, and buffers the part that the socket does not accept. `unsent` must be
+    /// empty.
     fn send(
         &mut self,
         cx: &mut Context<'_>,
@@ -250,7 +252,7 @@ impl<W: AsyncWrite + Unpin> AsyncWrite for WriteHalf<W> {
             Self::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
             Self::Tls(writer) => {
                 ready!(writer.poll_flush(cx))?;
-                // rustls makes this alert only once.
+                // Repeating this on a later poll is safe, because rustls generates `close_notify` only once.
                 writer.send(cx, Session::close)?;
                 ready!(writer.poll_flush(cx))?;
                 Pin::new(&mut writer.socket).poll_shutdown(cx)

@@ -1,7 +1,8 @@
-//! Verifies a peer's certificate. It is accepted if it is in the trust store itself (self-signed, as
-//! keytool makes them), if webpki validates its path, or if it has a form that [`crate::path`] lists and validates.
+//! Verifies a peer's certificate. It is accepted if it is itself in the trust store (such as a self-signed one from
+//! keytool), if webpki validates its path, or if it has one of the forms that [`crate::path`] lists and passes the
+//! validation there.
 //!
-//! A trusted certificate that is not a CA vouches only for itself.
+//! A trusted certificate that is not a CA cannot be the issuer of another certificate.
 
 use std::sync::Arc;
 
@@ -25,9 +26,9 @@ use crate::signature::{self, ALGORITHMS};
 #[derive(Debug)]
 pub(crate) struct Trust {
     certificates: Vec<CertificateDer<'static>>,
-    /// Those that may sign others.
+    /// The trusted certificates that may sign other certificates.
     roots: Arc<RootCertStore>,
-    /// webpki's check of clients; `None` if the trust store has no CA.
+    /// webpki's verifier for client certificates; `None` if the trust store has no CA.
     client_paths: Option<Arc<dyn ClientCertVerifier>>,
 }
 
@@ -49,7 +50,7 @@ impl Trust {
         }
     }
 
-    /// Mozilla's roots, for servers only.
+    /// Trusts Mozilla's root certificates, for verifying servers only.
     pub(crate) fn of_public_roots() -> Self {
         Self {
             certificates: Vec::new(),
@@ -131,14 +132,15 @@ impl Trust {
     }
 }
 
-/// A client's check of its server.
+/// The verifier with which a client checks the server's certificate.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
     pub(crate) trust: Trust,
     pub(crate) skip_host_name_check: bool,
 }
 
-/// Accepts a server that has one of these certificates, or one that they have signed, and the right name.
+/// Returns a verifier that accepts a server whose certificate has the right host name, and is in `trusted` or signed by
+/// a certificate in `trusted`.
 #[must_use]
 pub fn server_verifier(
     trusted: Vec<CertificateDer<'static>>,
@@ -162,7 +164,8 @@ impl ServerCertVerifier for ServerVerifier {
         self.trust
             .verify(der, intermediates, Purpose::Server, now)?;
         if !self.skip_host_name_check {
-            // Name constraints do not cover a common name, so it counts only where no issuer has any.
+            // Name constraints do not cover the common name, so the common name is accepted only if no issuer has name
+            // constraints.
             host_name::verify_strictly(der, name).or_else(|error| {
                 match self.trust.may_constrain_names(der, intermediates) {
                     true => Err(error),
@@ -196,11 +199,11 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// A server's check of its client.
+/// The verifier with which a server checks a client's certificate.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     trust: Trust,
-    /// Java presents only a certificate whose chain has one of these issuers.
+    /// The issuers that the server advertises. A Java client presents a certificate only if its chain has one of them.
     issuers: Vec<DistinguishedName>,
     is_required: bool,
 }
@@ -278,7 +281,8 @@ fn verify_tls12(
     }
 }
 
-/// TLS 1.3 allows fewer schemes, except for a key that is restricted to RSASSA-PSS.
+/// TLS 1.3 allows fewer schemes than TLS 1.2. A key that is restricted to RSASSA-PSS is verified in the same way in
+/// both versions.
 fn verify_tls13(
     message: &[u8],
     der: &CertificateDer<'_>,

@@ -1,55 +1,57 @@
-//! A limit in bytes per second, as the time at which the bytes so far are paid for.
+//! A rate limit in bytes per second. It tracks the time at which the bytes counted so far are within the limit, or
+//! "paid for".
 //!
-//! Absent: waiting, which each user does in its own way.
+//! Absent: waiting for that time, which each caller implements itself.
 
 use crate::Instant;
 
-/// Work is paid for after it is done, and unused time is not saved up.
+/// A rate limiter. Bytes are counted after the work is done, and idle time does not accumulate credit for a burst.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ByteRate {
-    /// `None` is unlimited.
+    /// The limit in bytes per second; `None` means unlimited.
     rate: Option<u64>,
     paid_at: Instant,
 }
 
 impl ByteRate {
-    /// `None` is unlimited, and 0 counts as 1.
+    /// Creates a limiter. `None` means unlimited, and a rate of 0 is treated as 1.
     pub const fn new(rate: Option<u64>) -> Self {
         let paid_at = Instant::from_nanos(0);
         Self { rate, paid_at }
     }
 
-    /// In bytes per second.
+    /// The limit in bytes per second.
     pub const fn rate(&self) -> Option<u64> {
         self.rate
     }
 
-    /// A new rate forgets the debt of the old one, which could last long after a very low rate was raised.
+    /// Sets the rate. A change clears the accumulated delay, which could otherwise last long after a very low rate was
+    /// raised.
     pub fn set_rate(&mut self, rate: Option<u64>) {
         if rate != self.rate {
             *self = Self::new(rate);
         }
     }
 
-    /// When the bytes so far are paid for.
+    /// The time at which the bytes counted so far are within the limit.
     pub const fn paid_at(&self) -> Instant {
         self.paid_at
     }
 
-    /// Counts bytes, and returns when they are paid for.
+    /// Counts `bytes`, and returns the time at which they are within the limit.
     pub fn spend(&mut self, now: Instant, bytes: u64) -> Instant {
         self.paid_at = self.paid_at.max(now);
         self.correct(0, bytes);
         self.paid_at
     }
 
-    /// Work for which `spent` bytes were counted has turned out to have `actual`.
+    /// Corrects an estimate: work that was counted as `spent` bytes has turned out to be `actual` bytes.
     pub fn correct(&mut self, spent: u64, actual: u64) {
         let paid_at = (self.paid_at.as_nanos()).saturating_add(self.nanos_for(actual));
         self.paid_at = Instant::from_nanos(paid_at.saturating_sub(self.nanos_for(spent)));
     }
 
-    /// The bytes so far count as paid for.
+    /// Clears the delay that the bytes counted so far have accumulated.
     pub const fn forgive(&mut self) {
         *self = Self::new(self.rate);
     }

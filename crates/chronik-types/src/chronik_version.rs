@@ -15,21 +15,21 @@ pub enum ChronikVersion {
     Transactions = 4,
     /// The peer message with which nodes check each other's TLS certificates.
     TlsReports = 5,
-    /// What nodes exchange to clean up safely, and to recover from the loss of nodes.
+    /// The data that nodes exchange to clean logs safely, and to recover from the loss of nodes.
     ///
     /// - The cleaner and removal offsets in replica and range fetches.
     /// - The peer message that reads a voter's clock, and the owner in a value of `__transaction_state`.
     /// - The peer messages of console sessions.
-    /// - The console's requests for a node's history, and the peer message that reads log bounds for it.
-    /// - The peer message that reads log ends, and the controller requests that elect by them, recreate
-    ///   partitions, and shrink partitions for a removal.
+    /// - The console's requests for a node's history, and the peer message that reads log bounds for that history.
+    /// - The peer message that reads log end offsets, and the controller requests that elect a leader by those offsets,
+    ///   recreate partitions, and shrink partitions for a removal.
     Maintenance = 6,
     /// Consumer, share and Streams groups: their records in `__consumer_offsets`, and the peer messages
     /// for share state and dead letters.
     Groups = 7,
     /// The schema registry: its ownership of `_schemas`, and its peer messages.
     Registry = 8,
-    /// The partition count in the state of a share group. Nodes that support it serve DescribeShareDelivery,
+    /// The partition count in the state of a share group. Nodes that support this level serve DescribeShareDelivery,
     /// and check the records of `_schemas` before a handover.
     ShareState = 9,
     /// Importing topics: `chronik.import.source`, `chronik.import.promoted` and ImportBatches.
@@ -37,43 +37,45 @@ pub enum ChronikVersion {
     /// The backup: its objects of format 1, `chronik.remote.backup`, version 1 of the node report, and stored keys
     /// in AlterUserScramCredentials.
     Backup = 11,
-    /// Deleting from the backup, the objects that mark its horizon, and version 2 of the node report.
+    /// Deletion from the backup, the objects that mark the backup's horizon, and version 2 of the node report.
     BackupSweep = 12,
-    /// Tiered storage: `remote.storage.enable=true`, `chronik.remote.store.id`, and manifests that may have the
-    /// only copy of records.
+    /// Tiered storage: `remote.storage.enable=true`, `chronik.remote.store.id`, and manifests that may hold the only
+    /// copy of some records.
     Tiering = 13,
-    /// `chronik.import.leader.epoch`, `.settings` and `.groups`, imported transactional ids, and `internal.segment.bytes`.
-    /// Nodes that support it serve FlushBackup, ImportTransactions, and the console's request for the traffic of each topic.
+    /// `chronik.import.leader.epoch`, `.settings` and `.groups`, imported transactional ids, and
+    /// `internal.segment.bytes`. Nodes that support this level serve FlushBackup, ImportTransactions, and the console's
+    /// request for the traffic of each topic.
     CutOver = 14,
-    /// `chronik.table` and the topic configurations below it, and the requests of the table writer's principal.
-    /// Nodes that support it serve DescribeTables.
+    /// `chronik.table` and the topic configurations with that prefix, and the requests of the table writer's principal.
+    /// Nodes that support this level serve DescribeTables.
     Tables = 15,
-    /// Elections by log ends, the disk faults of brokers, and the `segment-gaps` file of a compacted log.
+    /// Leader elections by log end offset, the disk faults of brokers, and the `segment-gaps` file of a compacted log.
     DiskFaults = 16,
-    /// Table format 2, and the second copies of the backup's catalogs, indexes and group offsets. Nodes that support it
-    /// serve InspectTable and EraseTableRows, and report their tables' positions.
+    /// Table format 2, and the second copies of the backup's catalogs, indexes and group offsets. Nodes that support
+    /// this level serve InspectTable and EraseTableRows, and report their tables' positions.
     Safeguards = 17,
     /// ACLs of `Group:` principals apply, and peer messages carry a principal's groups.
     GroupAcls = 18,
     /// `Oidc:` principals, and the peer messages about their console sessions.
     SingleSignOn = 19,
-    /// Brokers that step aside because they hold up the others. Nodes that support it probe their links.
+    /// A broker that slows down the others can step aside, and is then a leader or ISR member only where a partition
+    /// needs it. Nodes that support this level probe their links to other nodes.
     Progress = 20,
-    /// The controllers' marks in the metadata, and the Raft messages that compare them. Every compacted log has its
-    /// `segment-gaps`. Nodes that support it serve SalvageLogs.
+    /// The `ControllerElected` records in the metadata log, and the Raft messages that compare these histories between
+    /// nodes. Every compacted log has a `segment-gaps` file. Nodes that support this level serve SalvageLogs.
     Histories = 21,
-    /// The cluster remembers what the files of `chronik.apply` have declared. Nodes that support it serve RecordAppliedFiles.
-    /// A console session remembers what UserInfo had at its login.
+    /// The cluster stores what the files of `chronik.apply` have declared. Nodes that support this level serve
+    /// RecordAppliedFiles. A console session stores the UserInfo data from its login.
     AppliedFiles = 22,
-    /// Nodes that support it serve DescribeDiagnostics and AlterAlerts, and keep `diagnostics.json`.
+    /// Nodes that support this level serve DescribeDiagnostics and AlterAlerts, and keep `diagnostics.json`.
     Findings = 23,
-    /// Replica fetches have a window, and a leader parks several of them.
+    /// Replica fetches have a window, so that several of them can wait at the leader at once.
     ReplicationWindow = 24,
-    /// The metadata counts the losses of records in logs that hold ids, and has the erasures of tables. Nodes that support
-    /// it take over the applied files of a backup.
+    /// The metadata counts record losses in the logs that hold ids, and lists the erasures of tables. Nodes that
+    /// support this level take over the applied files of a backup.
     Decisions = 25,
-    /// Nodes that support it report their disk fault and their clients' load in probes, and leave it to the controller to
-    /// write the fault to the metadata.
+    /// Nodes that support this level report their disk fault and their clients' load in probes. The controller, instead
+    /// of the node, then writes the fault to the metadata.
     HealthReports = 26,
 }
 

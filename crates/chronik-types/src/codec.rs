@@ -1,41 +1,41 @@
-//! The primitives of our own binary formats: big-endian integers, and strings and lists with counts.
+//! The primitives of Chronik's own binary formats: big-endian integers, and length-prefixed strings and lists.
 //!
-//! Keeps I14 for bytes from disk and network: a count never makes us allocate more than the bytes
-//! that are left could hold. Absent: CRCs, which belong to the file formats around these bytes.
+//! Keeps I14 for bytes from disk and network: a count never causes a larger allocation than the remaining bytes could
+//! fill. Absent: CRCs, which belong to the enclosing file formats.
 
 use std::fmt;
 
 use crate::{NodeId, Uuid};
 
-/// Bytes that are not what they should be.
+/// Why bytes cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DecodeError {
     /// The bytes end before the value does.
     Truncated,
     /// Bytes are left after the value.
     Trailing {
-        /// How many.
+        /// The number of trailing bytes.
         bytes: usize,
     },
-    /// A kind of something that this version of Chronik does not know.
+    /// A type tag that this version of Chronik does not know.
     UnknownKind {
-        /// What has kinds.
+        /// The name of the item that was being decoded.
         what: &'static str,
-        /// Its number.
+        /// The unknown tag.
         kind: u8,
     },
-    /// A newer version of something we know.
+    /// A known item has a newer version than this release can read.
     UnsupportedVersion {
-        /// What it is.
+        /// The name of the item that was being decoded.
         what: &'static str,
-        /// Its version.
+        /// The version that was found.
         version: u8,
-        /// The newest we read.
+        /// The newest supported version.
         newest: u8,
     },
-    /// A value that cannot be.
+    /// A value is outside its valid range or format.
     Invalid {
-        /// What it is.
+        /// The name of the item that was being decoded.
         what: &'static str,
     },
 }
@@ -72,68 +72,68 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// One byte.
+    /// Writes one byte.
     pub fn u8(&mut self, value: u8) {
         self.bytes.push(value);
     }
 
-    /// One byte, 0 or 1.
+    /// Writes one byte, 0 or 1.
     pub fn bool(&mut self, value: bool) {
         self.u8(u8::from(value));
     }
 
-    /// Two bytes.
+    /// Writes two bytes.
     pub fn u16(&mut self, value: u16) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    /// Two bytes.
+    /// Writes two bytes.
     pub fn i16(&mut self, value: i16) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    /// Four bytes.
+    /// Writes four bytes.
     pub fn u32(&mut self, value: u32) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    /// Four bytes.
+    /// Writes four bytes.
     pub fn i32(&mut self, value: i32) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    /// Eight bytes.
+    /// Writes eight bytes.
     pub fn u64(&mut self, value: u64) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    /// Eight bytes.
+    /// Writes eight bytes.
     pub fn i64(&mut self, value: i64) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    /// Sixteen bytes.
+    /// Writes sixteen bytes.
     pub fn uuid(&mut self, value: Uuid) {
         self.bytes.extend_from_slice(value.as_bytes());
     }
 
-    /// A node's id.
+    /// Writes a node id.
     pub fn node(&mut self, node: NodeId) {
         self.i32(node.get());
     }
 
-    /// How many elements follow.
+    /// Writes the number of elements that follow.
     pub fn count(&mut self, count: usize) {
         self.u32(u32::try_from(count).expect("no list has 2^32 elements"));
     }
 
-    /// A length and UTF-8.
+    /// Writes a length, followed by the UTF-8 bytes.
     pub fn str(&mut self, text: &str) {
         self.count(text.len());
         self.bytes.extend_from_slice(text.as_bytes());
     }
 
-    /// Whether there is a value, and the value.
+    /// Writes a presence flag, followed by the value if there is one.
     pub fn option<T>(&mut self, value: Option<T>, write: impl FnOnce(&mut Self, T)) {
         self.bool(value.is_some());
         if let Some(value) = value {
@@ -141,7 +141,7 @@ impl Writer {
         }
     }
 
-    /// A count and that many elements.
+    /// Writes a count, followed by that many elements.
     pub fn list<T>(
         &mut self,
         values: impl ExactSizeIterator<Item = T>,
@@ -163,7 +163,7 @@ impl Writer {
     }
 }
 
-/// Takes values off the front of a slice.
+/// Reads values from the front of a slice.
 #[derive(Debug)]
 pub struct Reader<'a> {
     left: &'a [u8],
@@ -195,12 +195,12 @@ impl<'a> Reader<'a> {
         self.take(N)?.try_into().map_err(|_| DecodeError::Truncated)
     }
 
-    /// One byte.
+    /// Reads one byte.
     pub fn u8(&mut self) -> Result<u8, DecodeError> {
         Ok(self.array::<1>()?[0])
     }
 
-    /// One byte, 0 or 1.
+    /// Reads one byte, which must be 0 or 1.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         match self.u8()? {
             0 => Ok(false),
@@ -209,47 +209,47 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Two bytes.
+    /// Reads two bytes.
     pub fn u16(&mut self) -> Result<u16, DecodeError> {
         Ok(u16::from_be_bytes(self.array()?))
     }
 
-    /// Two bytes.
+    /// Reads two bytes.
     pub fn i16(&mut self) -> Result<i16, DecodeError> {
         Ok(i16::from_be_bytes(self.array()?))
     }
 
-    /// Four bytes.
+    /// Reads four bytes.
     pub fn u32(&mut self) -> Result<u32, DecodeError> {
         Ok(u32::from_be_bytes(self.array()?))
     }
 
-    /// Four bytes.
+    /// Reads four bytes.
     pub fn i32(&mut self) -> Result<i32, DecodeError> {
         Ok(i32::from_be_bytes(self.array()?))
     }
 
-    /// Eight bytes.
+    /// Reads eight bytes.
     pub fn u64(&mut self) -> Result<u64, DecodeError> {
         Ok(u64::from_be_bytes(self.array()?))
     }
 
-    /// Eight bytes.
+    /// Reads eight bytes.
     pub fn i64(&mut self) -> Result<i64, DecodeError> {
         Ok(i64::from_be_bytes(self.array()?))
     }
 
-    /// Sixteen bytes.
+    /// Reads sixteen bytes.
     pub fn uuid(&mut self) -> Result<Uuid, DecodeError> {
         Ok(Uuid::from_bytes(self.array()?))
     }
 
-    /// A node's id.
+    /// Reads a node id.
     pub fn node(&mut self) -> Result<NodeId, DecodeError> {
         Ok(NodeId::new(self.i32()?))
     }
 
-    /// A length and UTF-8.
+    /// Reads a length, followed by that many bytes of UTF-8.
     pub fn str(&mut self) -> Result<String, DecodeError> {
         let len = self.u32()? as usize;
         let bytes = self.take(len)?;
@@ -258,7 +258,7 @@ impl<'a> Reader<'a> {
             .map_err(|_| DecodeError::Invalid { what: "string" })
     }
 
-    /// Whether there is a value, and the value.
+    /// Reads a presence flag, followed by the value if there is one.
     pub fn option<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
@@ -279,7 +279,7 @@ impl<'a> Reader<'a> {
         if count > self.left.len() {
             return Err(DecodeError::Truncated);
         }
-        // Growth follows the bytes actually read, so a lying count costs nothing.
+        // The vector grows with the bytes actually read, so a bogus count cannot cause a large allocation.
         let mut values = Vec::with_capacity(count.min(1024));
         for _ in 0..count {
             values.push(read(self)?);
@@ -287,7 +287,7 @@ impl<'a> Reader<'a> {
         Ok(values)
     }
 
-    /// Reads a length and gives a reader of that many bytes.
+    /// Reads a length, and returns a reader for that many bytes.
     pub fn sized(&mut self) -> Result<Reader<'a>, DecodeError> {
         let len = self.u32()? as usize;
         Ok(Reader::new(self.take(len)?))
@@ -299,7 +299,7 @@ impl<'a> Reader<'a> {
         self.left
     }
 
-    /// Nothing may be left.
+    /// Fails if any bytes are left.
     pub fn end(self) -> Result<(), DecodeError> {
         match self.left.len() {
             0 => Ok(()),

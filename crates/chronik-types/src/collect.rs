@@ -1,13 +1,13 @@
 //! Collects an iterator into a `BTreeMap` or a `BTreeSet` with little machine code.
 //!
-//! `collect()` sorts the items first, and compiles that sort, about 8 KB, for every call. It is
-//! the faster way for many thousands of sorted items, so code that builds such a map keeps it.
+//! `collect()` sorts the items first, and the compiler generates that sort, about 8 KB, for every call. `collect()` is
+//! faster for many thousands of sorted items, so code that builds such a map still uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Adds [`collect_btree`](Self::collect_btree) to every iterator.
 pub trait CollectBTree: Iterator + Sized {
-    /// As `collect()`: of two entries with the same key, the later value stays.
+    /// Like `collect()`. Of two entries with the same key, the later value is kept.
     fn collect_btree<B: BTree<Self::Item>>(self) -> B {
         let mut tree = B::default();
         for item in self {
@@ -19,7 +19,7 @@ pub trait CollectBTree: Iterator + Sized {
 
 impl<I: Iterator> CollectBTree for I {}
 
-/// A `BTreeMap` or a `BTreeSet` of `T`. Not `Extend`, whose second form, for references, would
+/// A `BTreeMap` or a `BTreeSet` of `T`. `Extend` is not used, because its second implementation, for references, would
 /// make the item type ambiguous.
 pub trait BTree<T>: Default {
     /// Inserts the item.

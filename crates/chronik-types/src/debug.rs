@@ -1,6 +1,6 @@
 //! Checks that are too slow for a release build.
 //!
-//! They do not use `debug_assertions`, which is off in every profile: it also compiles the standard
+//! The checks do not use `debug_assertions`. That option is off in every profile, because it also compiles the standard
 //! library's checks of unsafe code into each crate (decision 0012).
 
 /// Whether this is a build for tests or for the simulation.

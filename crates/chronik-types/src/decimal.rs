@@ -1,12 +1,14 @@
-//! Exact decimal numbers of any size: a double cannot tell large ids apart.
+//! Exact decimal numbers of any size, which are needed because a double cannot distinguish large ids.
 
 use std::cmp::Ordering;
 use std::fmt;
 
-/// Conversion takes quadratic time. This holds any number of [`Decimal::DIGITS_MAX`] digits.
+/// The maximum size for a conversion from bytes, which takes quadratic time. Any number of [`Decimal::DIGITS_MAX`]
+/// digits fits in it.
 const BYTES_MAX: usize = 512;
 
-/// The value is `digits` times ten to the power of minus `scale`. `1.0` and `1` are equal only once reduced.
+/// A decimal number with the value `digits` times ten to the power of minus `scale`. `1.0` and `1` are equal only after
+/// [`Self::reduced`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decimal {
     /// False for zero.
@@ -17,7 +19,7 @@ pub struct Decimal {
 }
 
 impl Decimal {
-    /// The most digits that are converted from and to bytes.
+    /// The maximum number of digits for a conversion from or to bytes.
     pub const DIGITS_MAX: usize = 1232;
 
     fn new(is_negative: bool, digits: &str, scale: i64) -> Self {
@@ -30,7 +32,8 @@ impl Decimal {
         }
     }
 
-    /// Takes JSON's syntax, and also `007` and `1.`. `None` if the exponent is beyond 2^32.
+    /// Parses JSON's number syntax, and also forms such as `007` and `1.`. Returns `None` if the exponent is beyond
+    /// 2^32.
     pub fn parse(text: &str) -> Option<Self> {
         let unsigned = text.strip_prefix('-').unwrap_or(text);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
@@ -49,7 +52,7 @@ impl Decimal {
         ))
     }
 
-    /// Takes only JSON's syntax, with an exponent of 32 bits.
+    /// Parses only JSON's number syntax, with an exponent of at most 32 bits.
     pub fn parse_json(text: &str) -> Option<Self> {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         exponent.parse::<i32>().ok()?;
@@ -59,7 +62,7 @@ impl Decimal {
         }
     }
 
-    /// From big-endian two's complement. Fails beyond [`Self::DIGITS_MAX`].
+    /// Converts from big-endian two's complement. Returns `None` for more than [`Self::DIGITS_MAX`] digits.
     pub fn from_bytes(bytes: &[u8], scale: i32) -> Option<Self> {
         let mut magnitude = without_padding(bytes).to_vec();
         if magnitude.len() > BYTES_MAX {
@@ -136,7 +139,7 @@ impl Decimal {
         self
     }
 
-    /// By value.
+    /// Compares two numbers by value, regardless of their scales.
     pub fn compare(&self, other: &Self) -> Ordering {
         fn magnitude(of: &Decimal) -> Option<(i64, &str)> {
             let point = of.digits.len() as i64 - of.scale;
@@ -149,18 +152,20 @@ impl Decimal {
         }
     }
 
-    /// Both are reduced. A number with more than 19 digits is only a multiple of itself.
+    /// Whether `self` is a multiple of `divisor`. Both must be reduced. A number with more than 19 digits counts only
+    /// as a multiple of itself.
     pub fn is_multiple_of(&self, divisor: &Self) -> bool {
         let digits = |number: &Self| format!("0{}", number.digits).parse::<u64>().map(u128::from);
         let (Ok(dividend), Ok(modulus @ 1..)) = (digits(self), digits(divisor)) else {
             return self == divisor;
         };
-        // A divisor of 64 bits has fewer than 64 factors of two or five.
+        // 64 zeros are enough, because a divisor of 64 bits has fewer than 64 factors of two or five.
         let zeros = (divisor.scale - self.scale).min(64);
         zeros >= 0 && (0..zeros).fold(dividend % modulus, |rest, _| rest * 10 % modulus) == 0
     }
 
-    /// The shortest encoding, or one of `size` bytes if the value fits.
+    /// Encodes the unscaled value as big-endian two's complement, in the fewest bytes or in exactly `size` bytes.
+    /// Returns `None` if it does not fit in `size`.
     pub fn to_bytes(&self, size: Option<usize>) -> Option<Vec<u8>> {
         let mut words = vec![0_u64; self.digits.len() / 19 + 2];
         for group in self.digits.as_bytes().chunks(19) {
@@ -182,7 +187,7 @@ impl Decimal {
         Some([&vec![sign; padding], bytes].concat())
     }
 
-    /// Without an exponent, unless the scale is negative or beyond [`Self::DIGITS_MAX`].
+    /// Formats the number without an exponent, unless the scale is negative or exceeds [`Self::DIGITS_MAX`].
     pub fn plain(&self) -> String {
         let sign = if self.is_negative { "-" } else { "" };
         let scale = usize::try_from(self.scale).ok();

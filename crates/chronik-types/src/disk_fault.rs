@@ -1,4 +1,4 @@
-//! Why a node gives up its leaderships although it runs and its volume shows free space.
+//! The disk faults for which a node gives up its leaderships, although it is running and its volume shows free space.
 
 use std::fmt;
 
@@ -7,17 +7,17 @@ use crate::codec::{DecodeError, Reader, Writer};
 /// What is wrong with a node's disk. The numbers are stored in the metadata log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskFault {
-    /// Its syncs are far slower than those of the other nodes.
+    /// The node's syncs are far slower than those of the other nodes.
     SlowSyncs = 1,
-    /// Its reads hang, or are far slower than those of the other nodes.
+    /// The node's reads hang, or are far slower than those of the other nodes.
     SlowReads = 2,
     /// Writes fail.
     WriteErrors = 3,
     /// Reads fail.
     ReadErrors = 4,
-    /// The filesystem has next to no free inodes.
+    /// The filesystem has almost no free inodes.
     NoInodes = 5,
-    /// Writes find no space, although the filesystem shows some.
+    /// Writes fail for lack of space, although the filesystem shows free space.
     Quota = 6,
 }
 

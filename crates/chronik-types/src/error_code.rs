@@ -1,4 +1,4 @@
-//! Kafka's error codes: the numbers of the wire and their names. Names may change, numbers cannot.
+//! Kafka's error codes: the numbers on the wire, and their names. Names may change, but numbers cannot.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ macro_rules! codes {
             /// Every code, in order.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// The code of a number from the wire.
+            /// The error code for a number from the wire.
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$name),)*
@@ -31,7 +31,7 @@ macro_rules! codes {
                 }
             }
 
-            /// Whether Kafka's clients try again by themselves.
+            /// Whether Kafka's clients retry automatically after this error.
             pub const fn is_retriable(self) -> bool {
                 match self {
                     $(Self::$name => $retriable,)*

@@ -1,4 +1,4 @@
-//! The group protocols in which the coordinator assigns, and the features that enable them.
+//! The group protocols in which the coordinator computes the assignment, and the features that enable them.
 
 use crate::ChronikVersion;
 
@@ -14,10 +14,10 @@ pub enum GroupProtocol {
 }
 
 impl GroupProtocol {
-    /// All of them.
+    /// Every group protocol.
     pub const ALL: [Self; 3] = [Self::Consumer, Self::Share, Self::Streams];
-    /// The level of `chronik.version` that their features depend on. It cannot be lowered, so a node
-    /// that ignores their records never coordinates after they were written.
+    /// The level of `chronik.version` that the features of these protocols require. The level cannot be lowered, so
+    /// once the records of such groups have been written, no node that ignores them can become a coordinator.
     pub const NEEDS: ChronikVersion = ChronikVersion::Groups;
 
     /// The group type in ListGroups, and the prefix of its group configurations.
@@ -29,7 +29,7 @@ impl GroupProtocol {
         }
     }
 
-    /// The feature that enables it from level 1 on.
+    /// The feature that enables this protocol, from level 1 on.
     pub const fn feature(self) -> &'static str {
         match self {
             Self::Consumer => "group.version",
@@ -38,7 +38,7 @@ impl GroupProtocol {
         }
     }
 
-    /// The highest level of that feature. Level 2 of `share.version` adds dead-letter topics.
+    /// The highest level of this protocol's feature. Level 2 of `share.version` adds dead-letter topics.
     pub const fn newest_level(self) -> i16 {
         match self {
             Self::Consumer | Self::Streams => 1,
@@ -47,5 +47,5 @@ impl GroupProtocol {
     }
 }
 
-/// The beginning of a group's event that starts a rebalance. The reason follows.
+/// The text prefix of the group event for the start of a rebalance. The reason follows the prefix.
 pub const REBALANCE_STARTED: &str = "rebalance started: ";

@@ -25,7 +25,7 @@ macro_rules! number {
                 self.0
             }
 
-            /// The one after this.
+            /// The next value.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0 + 1)
@@ -84,10 +84,10 @@ number! {
 }
 
 impl ProducerId {
-    /// Set in the ids of imported batches, and in none that this cluster hands out.
+    /// A bit that is set in the producer ids of imported batches, and in no id that this cluster assigns.
     pub const IMPORTED_BIT: i64 = 1 << 62;
 
-    /// Whether this is the producer of another cluster.
+    /// Whether this id belongs to a producer of another cluster.
     pub const fn is_imported(self) -> bool {
         self.0 >= Self::IMPORTED_BIT
     }
@@ -97,7 +97,7 @@ impl Offset {
     /// The first offset of a log.
     pub const ZERO: Self = Self(0);
 
-    /// This offset moved on by `count` records.
+    /// This offset advanced by `count` records.
     #[must_use]
     pub const fn plus(self, count: i64) -> Self {
         Self(self.0 + count)
@@ -119,7 +119,7 @@ impl Sequence {
         self.0
     }
 
-    /// This sequence moved on by `count`, wrapping after `i32::MAX` as Kafka does.
+    /// This sequence advanced by `count`, wrapping after `i32::MAX` as Kafka does.
     #[must_use]
     pub const fn plus(self, count: i32) -> Self {
         if self.0 > i32::MAX - count {
@@ -148,8 +148,8 @@ impl Uuid {
         &self.0
     }
 
-    /// Makes a version 4 uuid from 16 random bytes. Kafka's tools take a leading dash for an
-    /// option, so the caller draws again while [`Self::starts_with_dash`].
+    /// Makes a version 4 uuid from 16 random bytes. Kafka's tools mistake a leading dash for an option, so the caller
+    /// generates another uuid while [`Self::starts_with_dash`] is true.
     #[must_use]
     pub const fn from_random(mut bytes: [u8; 16]) -> Self {
         bytes[6] = (bytes[6] & 0x0f) | 0x40;
@@ -162,7 +162,7 @@ impl Uuid {
         self.0[0] >> 2 == 62
     }
 
-    /// Whether it is the wire's "none".
+    /// Whether this is the zero uuid, which means "none" on the wire.
     pub fn is_zero(&self) -> bool {
         *self == Self::ZERO
     }
@@ -235,7 +235,7 @@ macro_rules! uuid {
 }
 
 uuid! {
-    /// A topic's identity: a topic re-created under the same name has another.
+    /// A topic's identity. A topic that is re-created under the same name gets a new id.
     TopicId
 }
 uuid! {
@@ -243,11 +243,11 @@ uuid! {
     ClusterId
 }
 uuid! {
-    /// A data directory's identity: a wiped disk has another.
+    /// A data directory's identity. A wiped disk gets a new id.
     DirectoryId
 }
 
-/// A partition by its topic's name.
+/// A partition, identified by its topic's name and its number.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TopicPartition {
     /// The topic.
@@ -265,10 +265,10 @@ impl fmt::Display for TopicPartition {
 /// What an acknowledgement promises (`chronik.durability`).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum Durability {
-    /// On stable storage of the leader (acks=1) or of every in-sync replica (acks=all).
+    /// The records are on stable storage on the leader (acks=1), or on every in-sync replica (acks=all).
     #[default]
     QuorumFsync,
-    /// Kafka's own: in the page cache; replication is the durability.
+    /// The records are in the page cache, as in Kafka, and durability comes from replication.
     QuorumMemory,
 }
 

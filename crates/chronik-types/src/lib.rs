@@ -1,8 +1,8 @@
-//! Chronik's vocabulary: ids, positions, epochs, time, Kafka's error codes, and the primitives of its own formats.
+//! Chronik's basic types: ids, positions, epochs, time, Kafka's error codes, and the primitives of its own formats.
 //!
-//! Depends on nothing of ours, so every crate can speak it. The sentinels of the wire
-//! (`-1`, the empty string, the zero uuid) do not exist here: inside they are `Option`.
-//! Absent on purpose: no I/O, no clock, no `From<i64>` that would let one id become another.
+//! This crate depends on no other Chronik crate, so every crate can use it. The sentinels of the wire protocol (`-1`,
+//! the empty string, the zero uuid) do not exist here; they are represented as `Option`. Absent on purpose: I/O,
+//! clocks, and any `From<i64>` that would let one kind of id become another.
 
 mod byte_rate;
 mod chronik_version;

@@ -1,4 +1,5 @@
-//! Why a link between two nodes does not work, and why a node that holds up the others has stepped aside.
+//! Why a link between two nodes does not work, and why a node that slows down the others has stepped aside from
+//! leadership and ISRs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +12,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 pub enum LinkFailure {
     /// Connections are refused or reset.
     Refused = 1,
-    /// Nothing responds.
+    /// The peer does not respond.
     Silent = 2,
     /// The peer's name does not resolve.
     Lookup = 3,
@@ -61,16 +62,17 @@ impl fmt::Display for LinkFailure {
     }
 }
 
-/// Why a node leads, and is in an ISR, only where a partition needs it. The numbers are stored in the metadata log.
+/// Why a node has stepped aside, which means that it is a leader or ISR member only where a partition needs it. The
+/// numbers are stored in the metadata log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum AsideCause {
-    /// It is an end of the links that fail.
+    /// The node is one end of the failing links.
     FailedLinks = 1,
-    /// Its own disk or process stalls.
+    /// The node's own disk or process stalls.
     Stalls = 2,
-    /// It is an end of the links for which commits wait.
+    /// The node is one end of the links that delay commits.
     SlowReplication = 3,
-    /// It is fenced again and again.
+    /// The node is fenced repeatedly.
     Flapping = 4,
 }
 
@@ -116,19 +118,19 @@ impl fmt::Display for AsideCause {
     }
 }
 
-/// What a node that has stepped aside does to the partitions of one leader, as their follower.
+/// How a node that has stepped aside affects the partitions of one leader, as a follower of those partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Holdup {
-    /// Their commits are slow, or would be.
+    /// The node slows down the commits of these partitions, or would do so.
     Slow,
-    /// It cannot replicate them, so the leader would remove it from their ISRs for its lag.
+    /// The node cannot replicate these partitions, so the leader would remove it from their ISRs because of its lag.
     Stopped,
 }
 
-/// By leader, which may be the node itself. It holds up no leader that is left out.
+/// The effect of one node on each leader, which may be the node itself. A leader that is not in the map is unaffected.
 pub type Holdups = BTreeMap<NodeId, Holdup>;
 
-/// `all` are numbered from 1.
+/// Reads one byte that selects an item of `all`, numbered from 1. A 0 is read as `None`.
 fn read_numbered<T: Copy>(
     r: &mut Reader<'_>,
     all: &[T],

@@ -14,8 +14,8 @@ const STARTUP_FILES: &str = "Chronik:apply";
 
 /// A client's identity, in Kafka's form `TYPE:NAME`, such as `User:alice`. Cheap to clone.
 ///
-/// It carries the groups of its login. They take no part in comparisons: a user stays the same when its groups change.
-/// Whatever caches an authorization must therefore compare [`Self::groups`] too.
+/// A principal carries the groups from its login. Comparisons ignore the groups, so that a user stays the same when its
+/// groups change. Any cache of authorization results must therefore compare [`Self::groups`] too.
 #[derive(Clone, Debug)]
 pub struct Principal {
     text: Arc<str>,
@@ -23,9 +23,9 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// The type of the principals that Kafka's kinds of authentication yield.
+    /// The principal type that Kafka's authentication mechanisms produce.
     pub const USER_TYPE: &str = "User";
-    /// Begins the principal of a single sign-on.
+    /// The prefix of a principal that logged in through single sign-on.
     pub const OIDC_PREFIX: &str = "Oidc:";
 
     const fn new(text: Arc<str>) -> Self {
@@ -41,7 +41,7 @@ impl Principal {
         Self { groups, ..self }
     }
 
-    /// The groups whose ACLs apply to it.
+    /// The groups whose ACLs apply to this principal.
     pub const fn groups(&self) -> &Groups {
         &self.groups
     }
@@ -67,7 +67,8 @@ impl Principal {
         ANONYMOUS.clone()
     }
 
-    /// The principal with which nodes read topics and schemas for their tables. No login yields its type.
+    /// The principal with which nodes read topics and schemas for their tables. No login can produce a principal of
+    /// this type.
     pub fn table_writer() -> Self {
         Self::new(TABLE_WRITER.into())
     }
@@ -77,7 +78,8 @@ impl Principal {
         self.as_str() == TABLE_WRITER
     }
 
-    /// The super user as which a node applies the files of `chronik.apply`. No login yields its type.
+    /// The super user as which a node applies the files of `chronik.apply`. No login can produce a principal of this
+    /// type.
     pub fn startup_files() -> Self {
         Self::new(STARTUP_FILES.into())
     }

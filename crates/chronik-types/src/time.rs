@@ -1,10 +1,10 @@
-//! Time as the state machines see it: handed in, never asked for.
+//! The time types of the state machines, which receive the time as an argument and never read a clock.
 
 use std::ops::Add;
 use std::time::Duration;
 
-/// A moment of the monotonic clock, in nanoseconds since the process's own start.
-/// Only `chronik-io` makes one from a real or simulated clock.
+/// A reading of the monotonic clock, in nanoseconds since the process started. Only `chronik-io` creates one from a
+/// real or simulated clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Instant(u64);
 
@@ -19,7 +19,7 @@ impl Instant {
         self.0
     }
 
-    /// How long after `earlier` this is; zero if it is not.
+    /// The time from `earlier` to this instant; zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

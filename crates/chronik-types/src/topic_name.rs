@@ -1,21 +1,21 @@
-//! A topic's name, checked once where it enters (Kafka: `Topic.validate`).
+//! A topic's name, validated once where it enters the system (Kafka: `Topic.validate`).
 
 use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// Where consumer groups keep their state.
+/// The internal topic that stores the state of consumer groups.
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 
 /// 1 to 249 characters of `[a-zA-Z0-9._-]`, neither `.` nor `..`. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Arc<str>);
 
-/// Why a text cannot name a topic, in the words Kafka uses.
+/// Why a text is not a valid topic name. The messages match Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InvalidTopicName {
-    /// Nothing at all.
+    /// The empty string.
     Empty,
     /// `.` or `..`.
     Dots(String),
@@ -48,7 +48,8 @@ impl fmt::Display for InvalidTopicName {
 impl std::error::Error for InvalidTopicName {}
 
 impl TopicName {
-    /// The longest legal name, in characters: a directory name with `-partition` still fits.
+    /// The maximum length of a name in characters, chosen so that a directory name with the `-partition` suffix still
+    /// fits.
     pub const MAX_LENGTH: usize = 249;
 
     /// Whether a name may contain this character.
@@ -76,7 +77,8 @@ impl TopicName {
         &self.0
     }
 
-    /// Metrics fold `.` and `_` together, so two names that differ only there collide.
+    /// The key for detecting name collisions. Metric names treat `.` and `_` as the same, so two names that differ only
+    /// in those characters collide.
     pub fn collision_key(&self) -> String {
         self.0.replace('.', "_")
     }

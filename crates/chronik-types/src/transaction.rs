@@ -1,4 +1,4 @@
-//! What the transaction coordinator, partitions, the group coordinator and clients share.
+//! The transaction types that the transaction coordinator, partitions, the group coordinator and clients share.
 
 use crate::{ProducerEpoch, ProducerId};
 

@@ -1,12 +1,12 @@
-//! Counts, lists and spans of time in messages for people.
+//! Formats counts, lists and time spans for human-readable messages.
 
 use std::fmt;
 use std::time::Duration;
 
-/// Names in a sentence.
+/// The maximum number of names that a sentence lists.
 const NAMED: usize = 5;
 
-/// The first of some names, and how many more there are.
+/// Lists the first few names, followed by the number of remaining ones.
 pub fn some_of(names: impl IntoIterator<Item = impl fmt::Display>) -> String {
     let mut names = names.into_iter();
     let first: Vec<_> = names
@@ -39,7 +39,7 @@ pub fn counted(count: usize, noun: &str) -> String {
     }
 }
 
-/// A span of time for people.
+/// Formats a time span in human-readable form.
 pub fn span(duration: Duration) -> String {
     match duration.as_secs() {
         0 => format!("{} ms", duration.as_millis()),

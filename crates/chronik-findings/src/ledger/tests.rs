@@ -1,4 +1,4 @@
-//! Rounds of findings, and the messages that follow from them.
+//! Tests which alert messages result from rounds of findings.
 
 use chronik_types::NodeId;
 
@@ -22,7 +22,7 @@ fn dead(node: i32) -> Vec<Finding> {
     ]
 }
 
-/// Each message as its codes, with `+` for a start and `-` for an end.
+/// Runs `rounds` rounds, and returns each sent message as its codes, with `+` for a start and `-` for an end.
 fn run(ledger: &mut Ledger, rounds: usize, findings: &[Finding]) -> Vec<String> {
     let messages = (0..rounds).filter_map(|_| {
         let now_ms = ledger.round as i64 * 30_000;

@@ -1,4 +1,4 @@
-//! Commits on a table in memory, read back through its encoded files.
+//! Tests that commit to an in-memory table and read it back through its encoded files.
 
 use super::*;
 use crate::manifest::Statistics;

@@ -1,4 +1,4 @@
-//! One leaf column of a row group before it is encoded: its levels, and its values that are not null.
+//! One leaf column of a row group before it is encoded: its levels and its non-null values.
 
 use bytes::Bytes;
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
@@ -9,14 +9,15 @@ use super::Value;
 use crate::{Invalid, Primitive};
 
 pub(super) const DECIMAL_BYTES: i32 = 16;
-/// The library's form of a byte array is larger than most values, so they are converted in steps.
+/// Values are converted in batches of this many levels, because the Parquet library's byte array type is larger than
+/// most values.
 const LEVELS_PER_WRITE: usize = 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Levels {
     /// How many of the optional and repeated fields on the column's path are present.
     pub(super) definition: i16,
-    /// The list or map that gains an item; 0 begins a row.
+    /// The nesting depth of the list or map that gains an item; 0 begins a new row.
     pub(super) repetition: i16,
 }
 
@@ -86,7 +87,7 @@ impl Column {
         size_of::<Levels>()
     }
 
-    /// Returns the memory that the entry takes; `None` for a value of another type.
+    /// Adds an entry with a value, and returns the memory that it takes. Returns `None` for a value of the wrong type.
     pub(super) fn push(&mut self, levels: Levels, value: &Value<'_>) -> Option<usize> {
         fn push<T: Copy>(values: &mut Vec<T>, value: &T) -> usize {
             values.push(*value);
@@ -153,12 +154,12 @@ impl Column {
         Ok(bytes + (self.definitions.len() - before) * size_of::<Levels>())
     }
 
-    /// Passes over the next `rows` rows of a stored column.
+    /// Skips the next `rows` rows of a stored column.
     pub(super) fn skip(&self, from: &mut ColumnReader, rows: usize) -> Result<(), Invalid> {
         Self::new(self.kind).read(from, rows).map(drop)
     }
 
-    /// Each row of a top-level column of longs or bytes.
+    /// Returns the value of each row, for a top-level column of integers or bytes.
     pub(super) fn rows(&self) -> impl Iterator<Item = Value<'_>> {
         let values: Vec<_> = match &self.values {
             Values::Long(values) => values.iter().copied().map(Value::Long).collect(),
@@ -216,7 +217,7 @@ fn read<T: DataType>(
     let (mut values, before) = (Vec::new(), definitions.len());
     let (read_rows, _, levels) =
         from.read_records(rows, Some(definitions), Some(repetitions), &mut values)?;
-    // Parquet stores no levels that can only be 0.
+    // Parquet omits levels that can only be 0, so they are filled in here.
     definitions.resize(before + levels, 0);
     repetitions.resize(before + levels, 0);
     match read_rows == rows {
@@ -233,7 +234,7 @@ fn write<T: DataType>(
     let present = to.get_descriptor().max_def_level();
     let (mut start, mut batch) = (0, Vec::new());
     while start < definitions.len() {
-        // A write must begin with a row.
+        // Each write must begin at a row boundary.
         let mut ends = start + LEVELS_PER_WRITE..repetitions.len();
         let end = (ends.find(|end| repetitions[*end] == 0)).unwrap_or(repetitions.len());
         let definitions = &definitions[start..end];

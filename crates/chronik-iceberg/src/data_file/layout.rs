@@ -23,11 +23,11 @@ pub(super) struct Leaf {
 pub(super) struct Node {
     pub(super) id: i32,
     pub(super) required: bool,
-    /// The definition level of a value that is not null.
+    /// The definition level of a non-null value.
     pub(super) definition: i16,
-    /// The lists and maps around it.
+    /// The number of lists and maps that enclose this node.
     pub(super) repetition: i16,
-    /// The positions of its columns.
+    /// The positions of this node's leaf columns.
     pub(super) leaves: Range<usize>,
     pub(super) shape: Shape,
 }
@@ -48,7 +48,7 @@ impl Layout {
         Ok((Self { fields, leaves }, Arc::new(message.build()?)))
     }
 
-    /// The structs, lists and maps around a column, the outermost first.
+    /// The structs, lists and maps that enclose a column, outermost first.
     pub(super) fn ancestors(&self, leaf: usize) -> Vec<&Node> {
         let (mut ancestors, mut level) = (Vec::new(), &self.fields);
         while let Some(node) = level.iter().find(|node| node.leaves.contains(&leaf))
@@ -74,7 +74,8 @@ fn nodes(
     members.into_iter().map(node).collect()
 }
 
-/// The levels are those of the member's parent.
+/// Builds the node and the Parquet type for `member`. `definition` and `repetition` are the levels of the member's
+/// parent.
 fn node(
     member: Member<'_>,
     definition: i16,

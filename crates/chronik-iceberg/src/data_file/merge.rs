@@ -1,8 +1,9 @@
-//! Copies the rows of a stored file, column by column, without building them.
+//! Copies the rows of a stored file column by column, without assembling the rows.
 //!
-//! Columns are only added, so a stored column has the levels that it has in the current schema. One that the file
-//! lacks is null wherever its nearest stored ancestor is present. A stored column of that ancestor says where.
-//! Absent: a bound on the memory of one row with a huge list whose items have gained hundreds of fields.
+//! Columns are only ever added, so a stored column has the same levels as in the current schema. A column that the file
+//! lacks is null wherever its nearest stored ancestor is present. The levels of any stored column under that ancestor
+//! show where that is. Absent: a bound on the memory of one row with a huge list whose items have gained hundreds of
+//! fields.
 
 use std::collections::BTreeMap;
 
@@ -21,17 +22,18 @@ pub(super) const ROWS_PER_READ: usize = 1024;
 enum Source {
     /// The file's column at this position.
     Stored(usize),
-    /// The table's column at the position `leaf`, down to the levels of the common ancestor.
+    /// The file lacks the column. Its levels are derived from the table's column at position `leaf`, limited to the
+    /// levels of their common ancestor.
     Relative { leaf: usize, ancestor: Levels },
 }
 
 impl FileWriter {
-    /// Adds the rows of a file that has this schema or an earlier one of the table.
+    /// Adds the rows of a file that has the writer's schema, or an earlier schema of the same table.
     pub fn copy(&mut self, stored: Bytes) -> Result<(), Invalid> {
         self.copy_without(stored, &Selection::default())
     }
 
-    /// As [`Self::copy`], without some rows.
+    /// Like [`Self::copy`], but omits the `removed` rows.
     pub fn copy_without(&mut self, stored: Bytes, removed: &Selection) -> Result<(), Invalid> {
         let file = SerializedFileReader::new(stored)?;
         let columns = file.metadata().file_metadata().schema_descr().columns();
@@ -44,7 +46,7 @@ impl FileWriter {
         let mut first = 0;
         for index in 0..file.num_row_groups() {
             let group = file.get_row_group(index)?;
-            // Two nearly full row groups would double the memory.
+            // Flush first, because two nearly full row groups would double the memory use.
             if group.metadata().total_byte_size() >= ROW_GROUP_BYTES as i64 / 4 {
                 self.flush()?;
             }
@@ -58,7 +60,8 @@ impl FileWriter {
         Ok(())
     }
 
-    /// The levels of the added columns can be many times the row group, which then takes several steps.
+    /// Copies one row group. The levels of the added columns can be many times larger than the row group, in which case
+    /// the copy takes several steps.
     fn copy_group(
         &mut self,
         from: &dyn RowGroupReader,
@@ -96,7 +99,8 @@ impl FileWriter {
         Ok(())
     }
 
-    /// `before` has the entries of each column before the rows that these columns lack.
+    /// Fills the columns that the stored file lacks with nulls. `before` holds the number of entries that each column
+    /// had before the rows were copied.
     fn fill_added_columns(&mut self, sources: &[Source], before: &[usize]) {
         let group = &mut self.group;
         for (position, source) in sources.iter().enumerate() {
@@ -116,7 +120,7 @@ impl FileWriter {
     }
 }
 
-/// `stored` has the position of each column of the file by its id.
+/// Determines the source of each leaf column. `stored` maps the id of each of the file's columns to its position.
 fn sources(
     layout: &Layout,
     stored: &BTreeMap<Option<i32>, usize>,

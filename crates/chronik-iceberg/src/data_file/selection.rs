@@ -1,4 +1,4 @@
-//! Finds the rows of a stored file that have certain values, and decodes only the columns that decide.
+//! Finds the rows of a stored file that have certain values, decoding only the columns that are compared.
 
 use bytes::Bytes;
 use parquet::file::reader::FileReader;
@@ -9,7 +9,7 @@ use super::column::Column;
 use super::merge::ROWS_PER_READ;
 use crate::{Invalid, Primitive};
 
-/// Some rows of one file.
+/// A set of rows of one file.
 #[derive(Debug, Default)]
 pub struct Selection {
     /// A bit for each row.
@@ -17,7 +17,8 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// The rows in which one of these top-level columns of integers or bytes, by its id, has a wanted value.
+    /// Selects the rows in which any of `columns` has a value that `is_wanted` accepts. The columns are given by id,
+    /// and must be top-level columns of integers or bytes.
     pub fn of(
         stored: Bytes,
         columns: &[(i32, Primitive)],
@@ -56,7 +57,7 @@ impl Selection {
         Ok(selection)
     }
 
-    /// The selected rows' values in a column of integers. A null is -1.
+    /// Returns the values of the selected rows in an integer column. A null is returned as -1.
     pub fn integers(&self, stored: Bytes, column: (i32, Primitive)) -> Result<Vec<i64>, Invalid> {
         let (mut values, mut row) = (Vec::new(), 0);
         Self::of(stored, &[column], |value| {

@@ -1,4 +1,4 @@
-//! The library's own row reader checks the levels.
+//! Tests of the file writer, which check the levels with the Parquet library's own row reader.
 
 use parquet::file::reader::FileReader;
 use parquet::file::serialized_reader::SerializedFileReader;
@@ -15,7 +15,7 @@ fn list(element_id: i32, element: impl Into<Type>) -> Nested {
     }
 }
 
-/// With `is_later`, each struct has gained fields.
+/// If `is_later` is set, each struct has additional fields.
 fn schema(is_later: bool) -> Schema {
     let mut item = vec![Field::optional(4, "counts", list(5, Primitive::Long))];
     let mut added = Vec::new();
@@ -111,7 +111,7 @@ fn a_merge_equals_a_file_of_the_same_rows_in_the_later_schema() {
         Value::Int(-1),
         more,
     ]];
-    // More rows than one read and one write take.
+    // More rows than fit in one read batch or one write batch.
     let many: Vec<_> = early_rows().into_iter().cycle().take(3_000).collect();
     let mut merged = FileWriter::new(&later).unwrap();
     for (schema, rows) in [(&early, &many[..]), (&later, &late_rows), (&early, &many)] {

@@ -1,4 +1,5 @@
-//! What the store has of one table, also if it is turned off: its columns, and the rows before a time.
+//! Inspects a table in the store, even if the table is turned off: its columns, and the number of rows before a given
+//! time.
 
 use std::time::Duration;
 
@@ -14,12 +15,13 @@ use crate::table::Table;
 use crate::typed::Columns;
 
 const TIME_MAX: Duration = Duration::from_secs(8);
-/// Files with rows on both sides of the time are read up to both limits. Further ones count whole.
+/// Files with rows both before and after the cutoff time are read until either of these limits is reached. For further
+/// such files, all rows are counted.
 const READ_BYTES_MAX: i64 = 16 << 20;
 const READ_FILES_MAX: usize = 16;
 
 impl Catalog {
-    /// The error is the reason as text.
+    /// Reads a table's location, columns and row counts. The error is the reason as text.
     pub async fn inspect(
         &self,
         topic: &str,
@@ -52,7 +54,7 @@ impl Catalog {
         read.map_err(|error| error.to_string())
     }
 
-    /// An upper bound.
+    /// Returns an upper bound on the number of rows whose timestamp is before `cutoff`.
     async fn rows_before(
         &self,
         table: &Table,

@@ -1,6 +1,6 @@
-//! Which stored keys an erasure means.
+//! Matches stored keys against the keys of an erasure request.
 //!
-//! Another version of a key's schema adds, removes, reorders or renames fields. Only the operator knows whether
+//! Another version of a key's schema can add, remove, reorder or rename fields. Only the operator knows whether
 //! `{"id":1,"shop":"eu"}` is the same customer as `{"id":1}`, so such a key is reported as [`Match::OtherVersion`].
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use chronik_protocol::generated::EraseTableRowsRequest as Request;
 use chronik_schema::Envelope;
 use chronik_schema::json::Json;
 
-/// Keys without a schema can have any number of shapes.
+/// Limits the number of cached indexes, because keys without a schema can have any number of shapes.
 const SHAPES_MAX: usize = 32;
 
 /// A key's values by their paths.
@@ -17,14 +17,14 @@ type Fields = BTreeMap<String, String>;
 /// For each set of shared paths, the requested keys by their [`signatures`].
 type Index = BTreeMap<Vec<String>, BTreeMap<Vec<String>, usize>>;
 
-/// With the key's position in the request.
+/// How a stored key matches a requested key. Each variant holds the position of the key in the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Match {
     Same(usize),
     OtherVersion(usize),
 }
 
-/// The forms in which a table can have the keys, each with the key's position in the request.
+/// The forms in which a table can store the requested keys, each with the key's position in the request.
 pub(crate) struct Keys {
     forms: BTreeMap<Vec<u8>, usize>,
     payloads: BTreeMap<Vec<u8>, usize>,
@@ -75,11 +75,11 @@ impl Keys {
         }
     }
 
-    /// For the stored keys that have these paths.
+    /// Builds the index for the stored keys that have the same paths as `stored`.
     fn index_for(&self, stored: &Fields) -> Index {
         let mut index = Index::new();
         for (given, position) in &self.records {
-            // A plain key can only have become a record of one field.
+            // A plain key can match only a record with a single field.
             let plain = [given, stored]
                 .iter()
                 .filter(|fields| fields.contains_key(""))
@@ -94,7 +94,8 @@ impl Keys {
                     .cloned(),
             );
             let (common, with_renamed) = signatures(given, &shared);
-            // If a field was renamed, the others alone may be those of many customers.
+            // If a field was renamed, its value must match too, because the remaining fields alone may match many
+            // customers.
             let is_renamed = shared.len() < given.len().min(stored.len());
             let found = if is_renamed {
                 with_renamed
@@ -109,7 +110,7 @@ impl Keys {
         index
     }
 
-    /// Which key a value of `kafka_key` or `kafka_key_bytes` is.
+    /// Returns the position of the requested key that equals `stored`, a value of `kafka_key` or `kafka_key_bytes`.
     fn find(&self, stored: &[u8]) -> Option<usize> {
         let in_envelope = || {
             let text = str::from_utf8(Envelope::may_be(stored).then_some(stored)?).ok()?;
@@ -124,10 +125,10 @@ impl Keys {
     }
 }
 
-/// Compares the keys of one file.
+/// Matches the stored keys of one file against the requested keys.
 pub(crate) struct Matcher<'a> {
     keys: &'a Keys,
-    /// By the paths of a stored key.
+    /// The cached indexes, by the paths of a stored key.
     indexes: BTreeMap<Vec<String>, Index>,
 }
 
@@ -166,13 +167,14 @@ impl Matcher<'_> {
     }
 }
 
-/// Eight bytes are more likely a number.
+/// Strips the magic byte and the schema id from a key. A key of eight bytes is excluded, because it is more likely a
+/// number.
 fn without_schema_id(key: &[u8]) -> Option<&[u8]> {
     let (id, payload) = key.strip_prefix(&[0])?.split_at_checked(4)?;
     (id != [0; 4] && !payload.is_empty() && key.len() != 8).then_some(payload)
 }
 
-/// A text that is no record has the empty path.
+/// Flattens a key into its fields. A text that is not a JSON object becomes a single field with the empty path.
 fn fields(key: &[u8]) -> Option<Fields> {
     fn add(fields: &mut Fields, path: String, value: &Json) {
         match value {
@@ -207,7 +209,8 @@ fn without_nulls(fields: &Fields) -> Fields {
         .collect()
 }
 
-/// The values at the shared paths, and those followed by each other value. Their types do not count.
+/// Returns the values at the shared paths, and for each other field, the same list with that field's value appended.
+/// The types of the values are ignored.
 fn signatures(fields: &Fields, shared: &[String]) -> (Vec<String>, Vec<Vec<String>>) {
     let untyped = |value: &String| {
         value

@@ -3,9 +3,11 @@
 //! ```text
 //! chronik=erased/TOPIC/TABLE_UUID-ERASURE_ID-RANDOM.json
 //! ```
-//! Release 0.6.0 wrote no erasure id. The topic's `chronik.table.erasures` names its earlier folders and its last erasure.
+//! Release 0.6.0 wrote no erasure id. The topic's `chronik.table.erasures` names the topic's earlier folders and its
+//! last erasure.
 //!
-//! Keeps: a list has no key, and is stored before its rows are erased. Absent: removing a list once no backup has its records.
+//! Keeps: a list contains no record keys, and is stored before its rows are erased. Absent: removing a list once no
+//! backup has its records.
 
 use chronik_controller::table::TableSettings;
 use chronik_iceberg::{Invalid, Metadata};
@@ -67,7 +69,7 @@ impl Table {
         Ok(())
     }
 
-    /// The erased records that the table has yet to pass, sorted.
+    /// Returns the erased records at or after the table's positions, sorted.
     pub(crate) async fn erased_ahead(
         &self,
         of: &Metadata,
@@ -89,7 +91,8 @@ impl Table {
             if is_missing && of.snapshots().is_empty() {
                 return Err(Error::ErasuresMissing(folder));
             }
-            // Only a takeover reads a table's own rows again.
+            // This table's own lists are skipped unless there is a takeover, because only a takeover reads the same
+            // records again.
             names.retain(|name| {
                 name.ends_with(".json")
                     && (settings.takeover.is_some() || !name.starts_with(&of.table_uuid))
@@ -103,7 +106,8 @@ impl Table {
         let mut rows = Vec::new();
         for keys in keys.chunks(READS_MAX) {
             for list in try_join_all(keys.iter().map(|key| self.read_list(key.clone()))).await? {
-                // A restored topic has another id. The timestamp tells its old records from new ones.
+                // A restored topic has a new id, so all lists apply to it. The timestamp distinguishes its restored
+                // records from new ones.
                 if settings.is_imported || list.topic_id == settings.topic_id.to_string() {
                     rows.extend(list.rows.into_iter().filter(is_ahead));
                 }

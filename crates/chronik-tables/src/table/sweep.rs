@@ -1,7 +1,8 @@
-//! Deletes the files that the newest version does not reach, and old versions.
+//! Deletes old versions, and the files that the newest version does not reference.
 //!
-//! Keeps: only files that are numbered up to that version are deleted. Every later version derives from it, so none
-//! can reach them. Names of others stay, and so does everything if a manifest cannot be read.
+//! Keeps: a file is deleted only if its version number is at most that of the newest version. Every later version
+//! derives from the newest one, so none can reference a deleted file. Files that Chronik did not name are kept, and
+//! nothing is deleted if a manifest cannot be read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,11 +17,12 @@ use crate::Error;
 const REQUESTS_AT_ONCE: usize = 8;
 
 impl Table {
-    /// `newest` comes from [`Table::load`]. Returns the number of deleted objects.
+    /// Sweeps the table, and returns the number of deleted objects. `newest` must come from [`Table::load`].
     pub(crate) async fn sweep(&self, newest: &Metadata) -> Result<usize, Error> {
         let version = newest.version();
         let versions = self.versions().await?;
-        // If it has aged since it was listed, it may have been deleted, and created again by a paused writer.
+        // If `newest` is no longer the newest version, it may have been deleted and then created again by a paused
+        // writer.
         if versions.iter().max() != Some(&version) {
             return Err(Error::Conflict);
         }
@@ -50,8 +52,8 @@ impl Table {
         Ok(count)
     }
 
-    /// Fails if later versions than the loaded one have existed, as in a half-copied folder. A writer that went on would sweep
-    /// their files away.
+    /// Fails if versions later than the loaded one have existed, as in a partly copied folder. A writer that continued
+    /// would delete their files in a sweep.
     pub(crate) async fn check_complete(&self, loaded: u64) -> Result<(), Error> {
         let hinted = match self.get(names::HINT).await {
             Ok(hint) => String::from_utf8_lossy(&hint).trim().parse().unwrap_or(0),
@@ -62,7 +64,8 @@ impl Table {
         for folder in [names::MANIFESTS, names::DATA] {
             let (prefix, found) = (self.key(folder), Arc::clone(&greatest));
             let visit = move |name: &str| {
-                // A commit writes its files before its version.
+                // A commit writes its files before its metadata, so files of the next version may belong to an
+                // unfinished commit.
                 if let Some(version) = names::version_of_file(name)
                     .filter(|version| loaded == 0 || *version > loaded + 1)
                 {
@@ -85,7 +88,7 @@ impl Table {
         Err(Error::Incomplete(greatest))
     }
 
-    /// The names of the files of all snapshots.
+    /// The names of the files that any snapshot references.
     async fn reached(&self, metadata: &Metadata) -> Result<BTreeSet<String>, Error> {
         let name = |path: &str| names::file_name(path).to_owned();
         let snapshots = metadata.snapshots();

@@ -30,7 +30,7 @@ const SEEDS: u64 = 40;
 
 type Objects = BTreeMap<String, Bytes>;
 
-/// One way to break the protocol.
+/// A deliberate violation of the commit protocol, which the simulation must detect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Flaw {
     /// A version is written without the condition that it is absent.
@@ -58,7 +58,7 @@ impl Memory {
         let Some(rng) = &self.rng else {
             return Box::pin(std::future::ready(apply(&mut objects.lock())));
         };
-        // A long delay is a pause of the writer, or a request that arrives after it was given up.
+        // A long delay simulates a paused writer, or a request that arrives after it has timed out.
         let delay = || {
             let bound = if rng.below(40) == 0 { 1_500 } else { 10 };
             Duration::from_millis(rng.below(bound))
@@ -115,7 +115,7 @@ impl ObjectStore for Memory {
     fn create(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
         let (key, flaw) = (key.to_owned(), self.flaw);
         let version = names::version_of_metadata(names::file_name(&key));
-        // In the simulation the store passes its probe.
+        // In the simulation, the flaw affects only version files, so that the store still passes the probe.
         let is_conditional =
             flaw != Some(Flaw::UnconditionalCreate) || (version.is_none() && self.rng.is_some());
         let created = self.request(move |objects| {
@@ -177,7 +177,7 @@ fn position(metadata: &Metadata) -> i64 {
     positions.get(&PARTITION).map_or(0, |at| at.offset.get())
 }
 
-/// The next records, or a merge if one is due.
+/// Builds a commit that appends the next records, or that merges files if a merge is due.
 async fn next_commit(table: &Table, mut base: Metadata) -> Result<Commit, Error> {
     let current = table.current(&base).await?;
     let mut file = FileWriter::new(base.schema())?;
@@ -245,7 +245,8 @@ async fn write(store: &Memory, seed: u64, began: tokio::time::Instant) {
     }
 }
 
-/// The newest version has each offset below its position once, and what it had when it was first seen.
+/// Checks that the newest version has each offset below its position exactly once, and has not changed since it was
+/// first seen.
 async fn check(table: &Table, seen: &mut BTreeMap<u64, Metadata>) -> Result<(), String> {
     let describe = |error: Error| error.to_string();
     let newest = table.load().await.map_err(describe)?;
@@ -295,7 +296,7 @@ async fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<(), String> {
         violation = watch => return violation,
         _ = async { tokio::join!(biased; writer(1), writer(2), writer(3)) } => {}
     }
-    // The late requests arrive.
+    // Let the delayed requests arrive.
     sleep(Duration::from_secs(2)).await;
     check(&reader, &mut seen).await?;
     let mut newest = reader.load().await.unwrap();
@@ -304,7 +305,7 @@ async fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<(), String> {
     reader.sweep(&newest).await.unwrap();
     check(&reader, &mut seen).await?;
     let files = reader.current(&newest).await.unwrap().small_files.len();
-    // Two versions, the hint, the manifest list and the manifest.
+    // The five other objects are two versions, the hint, the manifest list and the manifest.
     match (position(&newest), store.objects.lock().len()) == (RECORDS, files + 5) {
         true => Ok(()),
         false => Err(format!("left: {:?}", store.objects.lock().keys())),
@@ -376,7 +377,7 @@ async fn a_folder_whose_metadata_ends_before_its_files_or_its_hint_is_refused() 
     for _ in 0..3 {
         append(&table).await;
     }
-    // Without the hint, the files of one more version look like a commit that has failed.
+    // Without the hint, the files of the next version are indistinguishable from those of a failed commit.
     for (removed, is_refused) in [
         ("v3.", true),
         ("version-hint", false),
@@ -409,7 +410,7 @@ async fn a_store_that_creates_an_object_twice_is_refused() {
     faultless(None).1.probe().await.unwrap();
 }
 
-/// Each was written by the release that introduced its format, and never changes.
+/// Loads a stored sample table. Each sample was written by the release that introduced its format, and never changes.
 fn stored_sample(sample: &str) -> (Memory, Table) {
     let (store, table) = faultless(None);
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("samples");
@@ -502,7 +503,7 @@ async fn a_stored_table_is_continued_merged_and_swept() {
     assert!(row.to_string().ends_with(typed), "{row}");
 }
 
-/// The values of the sample's topic.
+/// The type of the record values in the sample's topic.
 fn sample_type() -> ColumnType {
     let tags = ColumnType::Map(ColumnType::List(ColumnType::Boolean.into()).into());
     ColumnType::Record(vec![

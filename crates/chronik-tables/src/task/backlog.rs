@@ -1,4 +1,4 @@
-//! Where a table's rounds stop, and which past states of its topic it has reached.
+//! Tracks the offsets at which a table's rounds stop, and how far the table has caught up with its topic.
 
 use chronik_types::{Instant, Offset, PartitionId};
 
@@ -7,17 +7,18 @@ use crate::round::{Logs, Stops};
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// They stay until all are reached, so that no partition starves behind a busy one.
+    /// The stop offsets are kept until all of them are reached, so that a busy partition cannot starve the others.
     pub(super) stops: Stops,
-    /// The oldest last stable offsets that the table has not reached, and the oldest high watermarks.
+    /// The oldest recorded last stable offsets, and the oldest recorded high watermarks, that the table has not reached
+    /// yet.
     marks: [Option<Mark>; 2],
 }
 
-/// An offset of every partition, from a round that began at this time.
+/// The start time of a round, and an offset for every partition as of that round.
 struct Mark(Instant, Stops);
 
 impl Backlog {
-    /// Keeps the stops that are not reached, or else takes the last stable offsets.
+    /// Keeps the stop offsets that have not been reached. If none remain, the last stable offsets become the new stops.
     pub(super) fn plan(&mut self, progress: &Progress, logs: &Logs) {
         let is_behind = |id: &PartitionId, stop: Offset| progress.positions[id].offset < stop;
         let stable = logs.known.iter().map(|(id, log)| (*id, log.last_stable));
@@ -30,8 +31,8 @@ impl Backlog {
         }
     }
 
-    /// After a round that began at `start`: a time whose last stable offsets the table has now reached, and one whose
-    /// high watermarks it has.
+    /// Updates the marks after a round that began at `start`. Returns two times: one whose last stable offsets the
+    /// table has now reached, and one whose high watermarks it has reached.
     pub(super) fn reached(
         &mut self,
         start: Instant,
@@ -40,7 +41,7 @@ impl Backlog {
     ) -> [Option<Instant>; 2] {
         let is_reached = |Mark(_, offsets): &Mark| {
             offsets.iter().all(|(id, offset)| {
-                // The log may have lost records since.
+                // The log may have lost records since the mark was taken.
                 let end = logs.known.get(id).map_or(*offset, |log| log.high_watermark);
                 (progress.positions.get(id)).is_some_and(|at| at.offset >= end.min(*offset))
             })
@@ -79,7 +80,8 @@ mod tests {
     #[test]
     fn records_behind_an_open_transaction_count_until_the_table_has_them() {
         let (mut backlog, zero) = (Backlog::default(), PartitionId::new(0));
-        // The position, the last stable offset, the high watermark, whether a partition is unavailable; the times.
+        // Each tuple holds the position, the last stable offset, the high watermark, whether a partition is
+        // unavailable, and the expected times.
         let rounds = [
             (5, 5, 9, false, [Some(0), None]),
             (5, 5, 12, false, [Some(1), None]),

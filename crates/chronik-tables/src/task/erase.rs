@@ -1,7 +1,7 @@
 //! Carries out erasures, in steps between the table's rounds.
 //!
-//! Keeps: an erasure ends only when it has checked every file of the newest version, also one that a merge has made
-//! meanwhile.
+//! Keeps: an erasure ends only when it has checked every file of the newest version, including files that a merge has
+//! created meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use crate::Error;
 use crate::erasure::{self, Erasure, Match};
 use crate::rows::{KEY_COLUMNS, identities};
 
-/// A step ends after both. Between two steps a round, a merge and retention add a file each.
+/// A step ends once it has reached both this time and `STEP_FILES` files. It must check that many, because a round, a
+/// merge and retention can each add a file between two steps.
 const STEP_TIME: Duration = Duration::from_secs(5);
 const STEP_FILES: i64 = 4;
 const RETRY: Duration = Duration::from_secs(2);
@@ -26,17 +27,17 @@ const DAMAGED_NAMED_MAX: usize = 10;
 
 #[derive(Default)]
 struct Counts {
-    /// The rows to erase, for each key that has some.
+    /// The number of rows to erase for each key that has any, by the key's position in the request.
     of_keys: BTreeMap<usize, i64>,
-    /// The rows that stay, although they may have one of the keys.
+    /// The number of rows that are kept although they may have one of the keys in another schema version.
     other_versions: i64,
 }
 
-/// What a file has of the keys.
+/// The result of searching one file for the keys.
 #[derive(Default)]
 struct Examined {
     counts: Counts,
-    /// `None` if the file stays.
+    /// `None` if the file remains unchanged.
     change: Option<Change>,
 }
 
@@ -48,7 +49,8 @@ impl Task {
         has_records.then(|| submitted.max(self.erasure_pause))
     }
 
-    /// A dry run would count the rows of a replaced file twice.
+    /// Whether a dry run is counting rows. Files must not be replaced meanwhile, because the dry run would count their
+    /// rows twice.
     pub(super) fn is_counting(&self) -> bool {
         self.controls
             .erasures
@@ -98,7 +100,8 @@ impl Task {
         self.controls.erasures.lock().update(erasure);
     }
 
-    /// Checks files until one is replaced, and returns whether one was. `end` is the step's time and count of files.
+    /// Checks files until one is replaced, and returns whether one was. `end` holds the time and the number of checked
+    /// files at which the step ends.
     async fn erase_in_next_file(
         &self,
         erasure: &mut Erasure,
@@ -123,7 +126,7 @@ impl Task {
                     .await
                     .ok_or(Error::NoMemory)?;
                 let Examined { counts, change } = match self.examine(erasure, &base, entry).await {
-                    // It must not keep the rows in all other files.
+                    // A damaged file must not prevent the erasure in all the other files.
                     Err(error) if error.is_damage() => {
                         let named = &mut erasure.progress.damaged_files;
                         named.extend(

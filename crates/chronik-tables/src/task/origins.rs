@@ -1,6 +1,7 @@
-//! What a table can expect of each partition: the records that it had when the writer first saw it, and all later ones.
+//! Tracks which records a table is expected to get from each partition: those that the partition had when the writer
+//! first saw it, and all later ones.
 //!
-//! Records that compaction had removed before then are no gap.
+//! Records that compaction had removed before then do not count as a gap.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,11 @@ use chronik_types::{Offset, PartitionId};
 
 use crate::progress::{Gap, Log, Position, Progress};
 
-/// `partition:high watermark when it was first seen`, separated by commas. An absent partition was empty.
+/// The table property that lists `partition:high watermark when it was first seen`, separated by commas. A partition
+/// that is not listed was empty.
 const FIRST_ENDS: &str = "chronik.first-ends";
 
-/// Each log as it was first seen, which may be long before the store takes the first commit.
+/// The bounds of each log when it was first seen, which may be long before the store accepts the first commit.
 #[derive(Default)]
 pub(super) struct Origins(BTreeMap<PartitionId, Log>);
 
@@ -55,7 +57,7 @@ impl Origins {
     }
 }
 
-/// The parts of compacted ranges that the table should have had.
+/// Returns the parts of the compacted ranges whose records the table should have contained.
 pub(super) fn lost(metadata: &Metadata, mut compacted: Vec<Gap>) -> Vec<Gap> {
     let ends = first_ends(metadata);
     compacted.retain_mut(|gap| {

@@ -1,4 +1,5 @@
-//! Rewrites a file without some of its rows. That takes seconds, so it leaves the thread that the tables share.
+//! Rewrites a file without some of its rows. A rewrite takes seconds, so it runs outside the thread that the tables
+//! share.
 
 use bytes::Bytes;
 use chronik_iceberg::data_file::{DataFile, FileWriter, Selection};
@@ -12,13 +13,13 @@ use crate::Error;
 use crate::limits::Share;
 
 impl Task {
-    /// The memory for a file and its copy.
+    /// Reserves the memory for a file and its copy.
     pub(super) async fn reserve_for_rewrite(&self, entry: &Entry) -> Option<Share<'_>> {
         self.reserve(2 * bytes_of(std::slice::from_ref(entry)))
             .await
     }
 
-    /// `None` if no row is left.
+    /// Copies a file without the `removed` rows. Returns `None` if no row is left.
     pub(super) async fn copy_without(
         &self,
         base: &Metadata,
@@ -43,7 +44,7 @@ impl Task {
         Ok(Some(file))
     }
 
-    /// Does some work on the file of `entry`.
+    /// Runs `work` on a blocking thread. A failure is attributed to the file of `entry`.
     pub(super) async fn compute<T: Send + 'static>(
         &self,
         entry: &Entry,

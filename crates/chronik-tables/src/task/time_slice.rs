@@ -1,6 +1,8 @@
-//! Ends a round of a backfill at one time in all partitions, so that a query of a short time opens few files.
+//! Ends each round of a backfill at the same timestamp in all partitions, so that a query over a short time range opens
+//! few files.
 //!
-//! It searches for the time up to which the records fill about one file. Any result is correct: it only orders the work.
+//! The search finds the timestamp up to which the records fill about one file. Any result is correct, because it
+//! affects only the order of the work.
 
 use std::time::Duration;
 
@@ -11,11 +13,13 @@ use tokio::time::timeout;
 use crate::progress::Progress;
 use crate::round::{Source, Stops};
 
-/// Leaves room for an error of the estimate on both sides: a file below 16 MiB is merged, and a round ends at 32.
+/// The target size of a slice. It tolerates an estimation error in both directions: a file below 16 MiB is merged, and
+/// a round ends at 32 MiB.
 const SLICE_BYTES: i64 = 24 << 20;
-/// The last fetch from each partition reads past its stop, so with many partitions a slice has several files.
+/// The minimum slice size per partition, because the last fetch from each partition reads past its stop offset. With
+/// many partitions, a slice therefore spans several files.
 const SLICE_BYTES_PER_PARTITION: i64 = 64 << 10;
-/// Before the size of a row is known.
+/// The number of offsets in a slice until the size of a row is known.
 const FIRST_OFFSETS: i64 = 10_000;
 const OFFSETS_MAX: i64 = 5_000_000;
 const PROBES_MAX: usize = 32;
@@ -23,20 +27,22 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct TimeSlices {
-    /// The offsets and the bytes of the latest file.
+    /// The number of offsets and the number of bytes in the latest file.
     sample: Option<(i64, i64)>,
-    /// The latest slice. The next one waits for it, or the first partitions would run ahead of the others.
+    /// The stop offsets of the latest slice. The next slice starts only after all of them are reached, because
+    /// otherwise the first partitions would run ahead of the others.
     current: Stops,
 }
 
-/// A time in milliseconds, and how far the positions are from it: negative if they have passed it.
+/// A time in milliseconds, and the number of offsets from the positions to that time, which is negative if the
+/// positions have passed it.
 #[derive(Clone, Copy)]
 struct Bound {
     time: i64,
     offsets: i64,
 }
 
-/// The offsets from the positions to those stops that are ahead of them.
+/// The total number of offsets from the positions to the stops that are ahead of them.
 fn ahead(progress: &Progress, stops: &Stops) -> i64 {
     stops
         .iter()
@@ -54,7 +60,8 @@ impl TimeSlices {
         self.sample = Some((ahead(before, &reached), file_bytes.max(1) as i64));
     }
 
-    /// The part of `stops` for the next round. At least one is ahead of its position.
+    /// Returns the stop offsets for the next round, which are at most `stops`. At least one of them is ahead of its
+    /// position.
     pub(super) async fn next(
         &mut self,
         source: &Source<'_>,
@@ -71,7 +78,7 @@ impl TimeSlices {
                 .get(id)
                 .is_some_and(|end| *stop <= *end && *stop > progress.positions[id].offset)
         });
-        // A far larger one is from a wrong estimate, or from a search that has failed.
+        // Search again if the slice is far too large, which results from a wrong estimate or a failed search.
         if self.current.is_empty() || ahead(progress, &self.current) > 2 * wanted {
             self.current.clone_from(stops);
             if stops.len() > 1 && ahead(progress, stops) > wanted + wanted / 4 {
@@ -88,7 +95,8 @@ impl TimeSlices {
     }
 }
 
-/// Lowers `best` towards `wanted` offsets, by interpolation and bisection in turns.
+/// Lowers the stop offsets in `best` until they cover about `wanted` offsets, alternating between interpolation and
+/// bisection.
 async fn search(
     source: &Source<'_>,
     progress: &Progress,
@@ -119,7 +127,8 @@ async fn search(
         }
         let offsets = ahead(progress, &stops);
         if offsets < wanted - wanted / 4 {
-            // The stops are the same up to the next record's time.
+            // The stop offsets do not change before the timestamp of the next record, so the lower bound can move
+            // there.
             let next = found
                 .values()
                 .flatten()

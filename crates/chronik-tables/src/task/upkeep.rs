@@ -1,7 +1,7 @@
-//! What keeps a table small: merges, the removal of expired rows, and sweeps of superseded snapshots.
+//! Table maintenance: merges small files, removes expired rows, and sweeps superseded snapshots.
 //!
-//! Keeps: nothing is removed by a clock that may be far off. A table that changes is swept regularly, and an idle one
-//! until only its current snapshot is left.
+//! Keeps: nothing is removed on the basis of a clock that may be far off. A table that changes is swept regularly, and
+//! an idle table is swept until only its current snapshot is left.
 
 use std::time::Duration;
 
@@ -16,11 +16,12 @@ use crate::limits::Share;
 use crate::rows::{TIMESTAMP_COLUMN_ID, older_than};
 use crate::{Error, erasure};
 
-/// Sweeps follow each other after the history's length, and passes of retention after the retention's, within bounds.
+/// The interval between sweeps is the length of the table's history, and the interval between retention passes is the
+/// retention time. Both are clamped to these bounds.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 const RETENTION_INTERVAL_MAX: Duration = Duration::from_secs(86_400);
-/// How long a merge or a rewrite waits for memory. The table's rounds wait with it.
+/// How long a merge or a rewrite waits for memory. The table's rounds are blocked meanwhile.
 const MEMORY_PATIENCE: Duration = Duration::from_secs(3);
 /// The longest wait for the oldest row to expire.
 const RETENTION_WAIT_MAX: Duration = Duration::from_secs(30 * 86_400);
@@ -30,12 +31,14 @@ pub(super) struct Upkeep {
     next_sweep: Option<Instant>,
     next_retention: Option<Instant>,
     has_planned_retention: bool,
-    /// The next sweep tries again, because an idle table has no commit that would.
+    /// Whether a merge has failed or was postponed. The next sweep retries it, because an idle table has no commit that
+    /// would trigger it.
     is_merge_due: bool,
-    /// How often in a row a sweep, or the merge before it, and a step of retention have failed.
+    /// The number of consecutive failures of the sweep (or the merge before it), and of the retention step.
     sweep_failures: u32,
     retention_failures: u32,
-    /// In microseconds. It stays during a pass, which would otherwise rewrite its last file for ever.
+    /// The retention cutoff in microseconds. It is fixed during a pass, because otherwise the pass would rewrite its
+    /// last file forever.
     cutoff: Option<i64>,
 }
 
@@ -53,19 +56,19 @@ enum Retention {
 }
 
 impl Task {
-    /// The table may be about to change.
+    /// Schedules a sweep and a retention pass, because the table may be about to change.
     pub(super) fn plan_upkeep(&mut self) {
         self.plan_sweep();
         let Some(interval) = self.retention_interval() else {
             return;
         };
-        // Writers may change more often than once in an interval.
+        // The first pass runs early, because the table may move to another writer more often than once per interval.
         let is_first = !std::mem::replace(&mut self.upkeep.has_planned_retention, true);
         let at = self.now() + if is_first { INTERVAL_MIN } else { interval };
         schedule_by(&mut self.upkeep.next_retention, at);
     }
 
-    /// Takes one step of what is due, so that rounds go on.
+    /// Runs only one step of each maintenance job that is due, so that rounds can continue in between.
     pub(super) async fn run_upkeep(&mut self) {
         let now = self.now();
         if self
@@ -104,7 +107,8 @@ impl Task {
         self.report("merge", merged.err(), |status| &mut status.merge_error);
     }
 
-    /// `base` has just been found to be the newest version. Returns false if a merge is due and must wait.
+    /// Merges small files if a merge is due. `base` must have just been found to be the newest version. Returns false
+    /// if a merge is due but must wait.
     pub(super) async fn merge(&self, base: Metadata) -> Result<bool, Error> {
         let current = self.table.current(&base).await?;
         let Some(run) = files_to_merge(&current.small_files) else {
@@ -133,13 +137,13 @@ impl Task {
         (limits.wait_for_room(bytes, MEMORY_PATIENCE).await).then(|| limits.hold(bytes))
     }
 
-    /// Returns how many snapshots it has removed.
+    /// Removes the expired snapshots from `metadata`, and returns their number.
     pub(super) fn expire(&self, metadata: &mut Metadata) -> usize {
         let superseded = self.trusted_ms_ago(self.settings.history);
         superseded.map_or(0, |superseded| metadata.expire_snapshots(superseded))
     }
 
-    /// Drops the wholly expired files of one manifest, or else rewrites one file.
+    /// Drops the fully expired files of one manifest, or else rewrites one partly expired file.
     async fn apply_retention(&mut self) -> Result<Retention, Error> {
         let cutoff_ms =
             (self.settings.retention).and_then(|retention| self.trusted_ms_ago(retention));
@@ -215,7 +219,7 @@ impl Task {
         self.upkeep.next_retention = wait.map(|wait| self.now() + wait);
     }
 
-    /// One file with the rows of `parts`. Each part is freed once it is copied.
+    /// Builds one file with the rows of `parts`. Each part is freed once it has been copied.
     async fn join(&self, base: &Metadata, parts: &[Entry]) -> Result<DataFile, Error> {
         let stored = try_join_all(parts.iter().map(|part| self.table.data_file(part))).await?;
         let mut file = FileWriter::new(base.schema())?;
@@ -226,7 +230,7 @@ impl Task {
         Ok(file.finish()?)
     }
 
-    /// Returns whether snapshots are left to expire.
+    /// Expires snapshots and sweeps the table. Returns whether snapshots remain that will expire later.
     async fn sweep(&self) -> Result<bool, Error> {
         let mut newest = self.load_own().await?;
         if newest.version() == 0 {
@@ -260,7 +264,7 @@ impl Task {
         Ok(newest.snapshots().len() > 1)
     }
 
-    /// Fails if the table holds another topic.
+    /// Loads the newest version. Fails if the table holds another topic.
     pub(super) async fn load_own(&self) -> Result<Metadata, Error> {
         let newest = self.table.load().await?;
         self.progress_of(&newest)?;
@@ -272,7 +276,7 @@ impl Task {
         self.upkeep.next_sweep.get_or_insert(at);
     }
 
-    /// The files with erased rows go as soon as their snapshots have expired.
+    /// Schedules a sweep, so that files with erased rows are deleted as soon as their snapshots have expired.
     pub(super) fn plan_sweep_of_erased(&mut self) {
         let until_ms = self.controls.status.lock().erased_until_ms();
         if let Some((until_ms, now_ms)) = until_ms.zip(self.trusted_ms_ago(Duration::ZERO)) {

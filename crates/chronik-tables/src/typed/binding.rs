@@ -1,4 +1,4 @@
-//! Where the parts of one schema's values go in a table's row.
+//! Maps the parts of one schema's values to the columns of a table's row.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use chronik_schema::ColumnType;
 
 #[derive(Debug)]
 pub(crate) enum Binding {
-    /// A column of a type that holds no others.
+    /// A column of a scalar type.
     Leaf(ColumnType),
     Record(Record),
     List(Items),
     Map(Items),
-    /// As [`ColumnType::Branch`].
+    /// The binding of a [`ColumnType::Branch`].
     Branch(String, Box<Binding>),
-    /// A value that is no record, as the only field of a row.
+    /// A value that is not a record, stored as the only field of a row.
     Whole(Record),
-    /// Debezium's decimal in the struct that format 1 has made of it, which gains the field [`NUMBER`].
+    /// A Debezium decimal that format 1 stored as a struct. The struct gains the field [`NUMBER`].
     DecimalParts(Record),
 }
 
@@ -23,17 +23,17 @@ pub(crate) enum Binding {
 #[derive(Debug)]
 pub(crate) struct Items {
     pub(super) binding: Box<Binding>,
-    /// Each item has an entry in this many of the table's columns, also a null one.
+    /// The number of leaf columns in which each item has an entry, even if the item is null.
     pub(super) leaves: usize,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Record {
-    /// Each field's position in its struct; `None` if the table has no room for it.
+    /// Each field's position in its struct, and its binding; `None` if the table has reached its column limit.
     pub(super) fields: BTreeMap<String, Option<(usize, Binding)>>,
 }
 
-/// The field of [`Binding::Whole`].
+/// The name of the single field of [`Binding::Whole`].
 pub(super) const WHOLE: &str = "value";
 
 /// See [`Binding::DecimalParts`].

@@ -1,7 +1,7 @@
 //! A table's typed columns: finds the column of each field of a schema, or adds one.
 //!
-//! Keeps: columns are only added, at the end of their struct. A field keeps its column as long as it keeps its type,
-//! also under another name, and a field of another type gets a second one.
+//! Keeps: columns are only ever added, at the end of their struct. A field keeps its column as long as it keeps its
+//! type, even if it is renamed. A field whose type changes gets a second column.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ use crate::{Error, rows};
 
 /// The property that holds [`Origins`] as JSON.
 const ORIGINS: &str = "chronik.columns";
-/// At any depth. A change event has each column twice, and a table of PostgreSQL has up to 1,600.
+/// The maximum number of columns, counted at any depth. A change event has each column twice, and a PostgreSQL table
+/// has up to 1,600 columns.
 pub(super) const COLUMNS_MAX: i32 = 4_000;
 const NAME_CHARS_MAX: usize = 128;
 /// Iceberg's metadata columns. Spark cannot read a table that has one of these names.
@@ -37,7 +38,7 @@ const RESERVED: [&str; 10] = [
 pub(crate) struct Columns {
     schema: Schema,
     state: State,
-    /// With their positions, in their order. Empty in format 1.
+    /// The table's [`OwnColumn`]s with their positions, in column order. Empty in format 1.
     pub(super) own: Vec<(usize, OwnColumn)>,
 }
 
@@ -95,7 +96,7 @@ impl Columns {
         listed
     }
 
-    /// Whether rows that are written without a registry would lack columns that the others have.
+    /// Whether rows written without a registry would lack columns that the existing rows have.
     pub(crate) const fn needs_registry(&self) -> bool {
         self.state.origins.needs_registry
     }
@@ -104,7 +105,7 @@ impl Columns {
         self.state.origins.needs_registry = true;
     }
 
-    /// Whether queries may rely on `kafka_key` and `kafka_value` having a whole envelope of Kafka Connect.
+    /// Whether queries may rely on `kafka_key` and `kafka_value` containing the whole Kafka Connect envelope.
     pub(super) const fn keeps_envelopes(&self) -> bool {
         self.state.origins.has_format_1_rows
     }
@@ -120,12 +121,13 @@ impl Columns {
             || (origins.has_format_1_rows && self.schema.fields.iter().any(is_whole))
     }
 
-    /// Grows with each new column.
+    /// The highest column id, which grows with each new column.
     pub(crate) const fn last_id(&self) -> i32 {
         self.state.last_id
     }
 
-    /// The fields of a record become columns of the table, and any other value one column.
+    /// Binds a value type to the table's columns, adding the missing ones. Each field of a record becomes a column, and
+    /// any other value becomes a single column.
     pub(crate) fn bind(&mut self, root: &ColumnType) -> Binding {
         let columns = &mut self.schema.fields;
         match root {
@@ -155,7 +157,8 @@ impl State {
 
     fn bind_record(&mut self, columns: &mut Vec<Field>, fields: &[ColumnField]) -> Record {
         let mut placed: Vec<_> = fields.iter().zip(self.place(columns, fields)).collect();
-        // If the table has no room for all, only the widest parts lack columns.
+        // Bind the narrowest fields first, so that only the widest ones lack columns if the table reaches its column
+        // limit.
         placed.sort_by_cached_key(|(field, _)| size(&field.kind));
         let mut record = Record::default();
         for (field, position) in placed {
@@ -165,7 +168,8 @@ impl State {
         record
     }
 
-    /// The position of each field's column, which is added if necessary; `None` if the table has no room.
+    /// Returns the position of each field's column, adding the column if necessary; `None` if the table has reached its
+    /// column limit.
     fn place(&mut self, columns: &mut Vec<Field>, fields: &[ColumnField]) -> Vec<Option<usize>> {
         let index = self.origins.index(columns);
         let candidates: Vec<_> = fields.iter().map(|field| index.candidates(field)).collect();
@@ -186,7 +190,7 @@ impl State {
         let mut taken = taken_names(columns);
         for ((field, candidates), position) in fields.iter().zip(&candidates).zip(&mut positions) {
             let is_free = |at: &&usize| !claimed.contains(*at);
-            // Parquet has no struct without a field.
+            // The first field may exceed the limit, because Parquet does not allow an empty struct.
             if position.is_none() && (self.last_id < COLUMNS_MAX || columns.is_empty()) {
                 let (id, kind) = self.new_type(&field.kind);
                 let suffix = candidates
@@ -214,7 +218,7 @@ impl State {
         positions
     }
 
-    /// `column` fits `of`. Adds the fields that its structs lack.
+    /// Binds the type `of` to `column`, which must fit it. Adds the fields that the column's structs lack.
     fn bind_type(&mut self, column: &mut Type, of: &ColumnType) -> Binding {
         match (column, of) {
             (column, ColumnType::Branch(name, of)) => {
@@ -278,7 +282,7 @@ impl State {
         }
     }
 
-    /// With its id. A struct has no fields until it is bound.
+    /// Creates a column type, and returns it with its id. A struct has no fields until it is bound.
     fn new_type(&mut self, of: &ColumnType) -> (i32, Type) {
         if let ColumnType::Branch(_, of) = of {
             return self.new_type(of);
@@ -341,7 +345,7 @@ fn primitive(of: &ColumnType) -> Option<Primitive> {
     })
 }
 
-/// The suffix of a field's second column.
+/// The name of a type, used as the suffix of a field's second column.
 fn type_name(of: &ColumnType) -> String {
     match (of, primitive(of)) {
         (ColumnType::Branch(_, of), _) => type_name(of),
@@ -354,7 +358,8 @@ fn type_name(of: &ColumnType) -> String {
     }
 }
 
-/// Spark and DuckDB ignore case. To Iceberg a dot is a step into a struct, and engines fail to escape quotes.
+/// Returns an unused column name for a field. Case is ignored, as in Spark and DuckDB. Dots and quotes are replaced,
+/// because Iceberg reads a dot as a path into a struct, and query engines fail to escape quotes.
 fn unique_name(field: &str, suffix: Option<String>, taken: &mut BTreeSet<String>) -> String {
     let plain = |c: char| match c.is_control() || ".`\"'\\".contains(c) {
         true => '_',

@@ -1,4 +1,5 @@
-//! Turns a decoded value into the values of its columns. A part that does not fit is null, and the others stay.
+//! Converts a decoded value to the values of its columns. A part that does not fit its column becomes null, and the
+//! other parts are kept.
 
 use chronik_iceberg::data_file::Value;
 use chronik_schema::json::Json;
@@ -6,14 +7,16 @@ use chronik_schema::json::Json;
 use super::binding::{Binding, Items, NUMBER, Record, WHOLE};
 use super::scalar::{self, text};
 
-/// The values of a record that is decoded.
+/// The maximum number of JSON values in a record that is decoded.
 const TREE_VALUES_MAX: usize = 500_000;
-/// The values that a row may hold in memory, null ones included. A few bytes can encode thousands of them.
+/// The maximum number of values that a row may hold in memory, including nulls. A few bytes can encode thousands of
+/// values.
 const ROW_VALUES_MAX: usize = 1_000_000;
-/// A value takes the memory of this many null entries of a column.
+/// One value takes as much memory as this many null entries of a column.
 const ENTRIES_PER_VALUE: usize = 8;
 
-/// Refuses a value whose tree alone would be too large, before it is built. Also returns what the tree lacks.
+/// Parses JSON, and also returns a description of any data that parsing lost. A value whose tree would be too large is
+/// rejected before the tree is built.
 pub(super) fn parse(json: &str) -> Result<(Json, Option<String>), String> {
     let (mut is_quoted, mut is_escaped) = (false, false);
     let begins_value = |byte: &u8| {
@@ -29,18 +32,19 @@ pub(super) fn parse(json: &str) -> Result<(Json, Option<String>), String> {
     }
 }
 
-/// What a row's columns lack of its value: the first part of each kind.
+/// The parts of a value that a row's columns lack. Only the first part of each kind is recorded.
 #[derive(Default)]
 pub(super) struct Losses {
-    /// It does not fit its column, or has none.
+    /// A part that does not fit its column, or has no column.
     pub(super) misfit: Option<String>,
-    /// The schema does not declare it.
+    /// A field that the schema does not declare.
     pub(super) undeclared: Option<String>,
-    /// Its column has the nearest value.
+    /// A part for which the column holds only the nearest value.
     pub(super) inexact: Option<String>,
 }
 
-/// The values by the positions of the table's columns. `is_text` says that the record has its numbers as digits.
+/// Returns the values indexed by column position, and the losses. `is_text` means that the record encodes its numbers
+/// as decimal text.
 pub(super) fn row(binding: &Binding, json: Json, is_text: bool) -> (Vec<Value<'static>>, Losses) {
     let mut conversion = Conversion {
         path: Vec::new(),
@@ -58,7 +62,7 @@ pub(super) fn row(binding: &Binding, json: Json, is_text: bool) -> (Vec<Value<'s
 }
 
 struct Conversion<'a> {
-    /// The fields around the current value.
+    /// The names of the fields that enclose the current value.
     path: Vec<&'a str>,
     losses: Losses,
     values_left: usize,
@@ -122,7 +126,7 @@ impl<'a> Conversion<'a> {
         }
     }
 
-    /// The result ends with the last field that is not null.
+    /// Converts an object to a struct, which ends with its last non-null field.
     fn record(
         &mut self,
         record: &'a Record,

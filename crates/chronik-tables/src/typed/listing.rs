@@ -5,7 +5,7 @@ use chronik_protocol::generated::inspect_table_response::TableColumn;
 
 use super::origins::Origins;
 
-/// Adds the columns of a struct, each followed by those within it.
+/// Appends the columns of a struct to `listed`, each followed by its nested columns.
 pub(super) fn add(
     listed: &mut Vec<TableColumn>,
     prefix: &str,

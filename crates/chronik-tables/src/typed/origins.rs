@@ -1,4 +1,4 @@
-//! Which fields fill a table's columns, also after a rename. It is stored with the table.
+//! Records which schema fields fill a table's columns, even after a rename. This mapping is stored with the table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,38 +8,43 @@ use serde::{Deserialize, Serialize};
 
 use crate::rows::{self, OwnColumn};
 
-/// Of one column, which many event types can share. Further ones find it by its name.
+/// The maximum number of identities for one column, which many event types can share. Further fields find the column by
+/// name.
 const IDENTITIES_MAX: usize = 256;
 
-/// What the table's schema does not say of its columns, by their ids.
+/// The facts about columns that the table's schema does not record, by column id.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(super) struct Origins {
-    /// The name of the field that a column of another name was made for.
+    /// The name of the field that a column was created for, if the column has a different name.
     pub(super) fields: BTreeMap<i32, String>,
     /// The string columns that hold JSON.
     pub(super) json: BTreeSet<i32>,
     pub(super) own: BTreeMap<i32, OwnColumn>,
-    /// `type.name`, and also `type#number` in Protobuf and `type~alias` in Avro.
+    /// The identities of the fields that fill each column: `type.name`, plus `type#number` in Protobuf and `type~alias`
+    /// in Avro.
     identities: BTreeMap<i32, BTreeSet<String>>,
-    /// Another name of a column's field.
+    /// The other name of a column's field, if the field was renamed.
     pub(super) renamed: BTreeMap<i32, String>,
-    /// An earlier column of the same field.
+    /// For a column, the id of an earlier column of the same field.
     continues: BTreeMap<i32, i32>,
-    /// Whether a registry's schema has filled columns.
+    /// Whether a schema from a registry has filled any columns.
     pub(super) needs_registry: bool,
-    /// Whether it had rows in format 1. The columns that their queries read stay filled.
+    /// Whether the table had rows in format 1. If so, the columns that queries over those rows read continue to be
+    /// filled.
     pub(super) has_format_1_rows: bool,
 }
 
 /// The positions of a struct's columns, by the names and the identities of their fields.
 pub(super) struct Index(BTreeMap<String, Vec<usize>>);
 
-/// The columns that may be a field's, the best first. Each list takes precedence over the later lists of other fields.
+/// The candidate columns for a field, best first. A match in an earlier list takes precedence over another field's
+/// match in a later list.
 pub(super) struct Candidates {
-    /// By its aliases in Avro. In Protobuf by its name within its message, because generated schemas renumber their fields.
+    /// Columns matched by the field's aliases in Avro. In Protobuf they are matched by the field's name within its
+    /// message, because generated schemas renumber their fields.
     pub(super) certain: Vec<usize>,
-    /// By its name within its Avro record, or by its Protobuf number.
+    /// Columns matched by the field's name within its Avro record, or by its Protobuf number.
     pub(super) likely: Vec<usize>,
     pub(super) by_name: Vec<usize>,
 }
@@ -60,7 +65,7 @@ fn number_key(message: &str, number: u32) -> String {
     format!("{message:.200}#{number}")
 }
 
-/// What a column remembers of a field.
+/// The identities of a field that are stored for its column.
 fn identities(field: &ColumnField) -> Vec<String> {
     match &field.identity {
         FieldIdentity::Number { message, number } => {
@@ -101,7 +106,7 @@ impl Index {
                 }
             }
             FieldIdentity::Aliases { record, aliases } if aliases.is_empty() => {
-                // A field that was renamed keeps the column from one that has taken its former name.
+                // A renamed field keeps its column, even if another field now uses its former name.
                 let renamed = self.find([alias_key(record, name)]);
                 if renamed.is_empty() {
                     found.likely = self.find([own_key(record, name)]);
@@ -114,7 +119,8 @@ impl Index {
                 found.certain = self.find(
                     names().flat_map(|name| [own_key(record, name), alias_key(record, name)]),
                 );
-                // The record may have been renamed too, or its columns be from format 1.
+                // Fall back to the names alone, because the record may have been renamed too, or its columns may date
+                // from format 1.
                 if found.certain.is_empty() {
                     found.certain = self.find(names().map(|name| name_key(name)));
                 }
@@ -125,7 +131,7 @@ impl Index {
 }
 
 impl Origins {
-    /// `None` for a `kafka_` column.
+    /// The name of the field that a column was created for. Returns `None` for a `kafka_` column.
     fn field_of<'a>(&'a self, column: &'a Field) -> Option<&'a String> {
         let is_typed = column.id > rows::LAST_COLUMN_ID && !self.own.contains_key(&column.id);
         is_typed.then(|| self.fields.get(&column.id).unwrap_or(&column.name))
@@ -147,7 +153,8 @@ impl Origins {
         Index(index)
     }
 
-    /// Notes that a field fills `column`, and that other versions of it fill the columns with the ids `others`.
+    /// Records that `field` fills `column`, and that other versions of the field fill the columns with the ids
+    /// `others`.
     pub(super) fn remember(
         &mut self,
         field: &ColumnField,
@@ -170,7 +177,8 @@ impl Origins {
         }
     }
 
-    /// For each column of a struct, the earlier one that has the same field in other rows.
+    /// For each column of a struct, returns the earlier column that holds the same field in other rows, if there is
+    /// one.
     pub(super) fn first_columns<'a>(&self, columns: &'a [Field]) -> Vec<Option<&'a Field>> {
         let mut by_name = BTreeMap::new();
         let first = |column: &'a Field| {

@@ -1,4 +1,4 @@
-//! Converts one decoded value that holds no others.
+//! Converts one decoded scalar value.
 
 use std::ops::RangeInclusive;
 
@@ -11,18 +11,19 @@ use chronik_types::Decimal;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 
 const DAY_MICROS: i64 = 86_400_000_000;
-/// The years 1 to 9999. Python's readers fail a whole query on any other.
+/// The days of the years 1 to 9999. Python's readers fail a whole query on a date outside this range.
 const DAYS: RangeInclusive<i64> = -719_162..=2_932_896;
 const DECIMAL_PRECISION: usize = 38;
 
-/// A value, and how it differs from the record's.
+/// A converted value, and a description of how it differs from the value in the record.
 type Converted = (Value<'static>, Option<&'static str>);
 
 pub(super) fn text(text: String) -> Value<'static> {
     Value::Bytes(text.into_bytes().into())
 }
 
-/// `None` if it does not fit. `is_text` says that a number was not printed from a double.
+/// Returns `None` if the value does not fit the column type. `is_text` means that a number is the record's original
+/// text, and was not printed from a double.
 pub(super) fn convert(of: &ColumnType, json: Json, is_text: bool) -> Option<Converted> {
     let exact = match (of, json) {
         (ColumnType::Json, json) => text(json.to_string()),
@@ -85,7 +86,7 @@ fn has_digits(value: f64, number: &str) -> bool {
         || reduced(number) == reduced(&format!("{value:e}"))
 }
 
-/// To JSON Schema, `1.0` and `1e3` are integers too.
+/// Parses an integer. In JSON Schema, `1.0` and `1e3` are integers too.
 fn integer(number: &str) -> Option<i64> {
     (number.parse().ok()).or_else(|| unscaled(number, 0)?.try_into().ok())
 }
@@ -97,7 +98,7 @@ fn unscaled(number: &str, scale: u8) -> Option<i128> {
     Some(i128::from_be_bytes(bytes.try_into().ok()?))
 }
 
-/// From two's complement in base64.
+/// Decodes a decimal from base64-encoded two's complement.
 fn scaled(digits: &str, scale: i32) -> Option<String> {
     Some(Decimal::from_bytes(&STANDARD.decode(digits).ok()?, scale)?.plain())
 }
@@ -115,7 +116,7 @@ fn days(json: &Json, takes_days: bool) -> Option<i64> {
     if let Json::Number(number) = json {
         return integer(number).filter(|_| takes_days);
     }
-    // chrono would read 26-01-02 as a day of the year 26.
+    // The year must have four digits, because chrono would read 26-01-02 as a day in the year 26.
     let date = json
         .as_str()
         .filter(|text| text.find('-') == Some(4))?

@@ -1,4 +1,5 @@
-//! Records through the converter into a Parquet file, read back by the library's row reader.
+//! Tests that pass records through the converter into a Parquet file, and read them back with the Parquet library's row
+//! reader.
 
 mod meaning;
 
@@ -17,7 +18,7 @@ use serde_json::json;
 
 use super::*;
 
-/// The schema with the id N is the Nth, and the last one is the latest of `t-value`.
+/// A mock registry. The Nth schema has the id N, and the last one is the latest version of `t-value`.
 struct Schemas {
     all: Vec<(Format, String)>,
     is_down: AtomicBool,
@@ -71,7 +72,7 @@ impl Topic {
         frame(id as i32, &schema.encode(json, None).unwrap())
     }
 
-    /// One round with one record. Returns the columns from `kafka_key` on that are not null.
+    /// Runs one round with one record. Returns the non-null columns from `kafka_key` on.
     async fn write(&mut self, key: Option<Vec<u8>>, value: Vec<u8>) -> Result<String, Error> {
         self.write_record(key, Some(value)).await
     }

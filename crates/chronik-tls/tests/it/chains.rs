@@ -1,11 +1,11 @@
-//! Which of the chains that openssl and keytool make are accepted.
+//! Tests which of the certificate chains from openssl and keytool are accepted.
 
 use chronik_tls::rustls::pki_types::CertificateDer;
 use chronik_tls::{ClientAuth, Role, TlsContext, TlsSettings};
 
 use crate::stores::{handshake, settings};
 
-/// In 2033.
+/// A time in 2033, in seconds since 1970.
 pub(crate) const NOW: u64 = 2_000_000_000;
 
 const ACCEPTED: [&str; 16] = [
@@ -27,7 +27,8 @@ const ACCEPTED: [&str; 16] = [
     "address-only",
 ];
 
-/// An end with an ordinary certificate, which trusts all roots of the chains.
+/// The settings of the other end of a test connection, which has an ordinary certificate and trusts the roots of all
+/// test chains.
 fn verifier() -> TlsSettings {
     settings("openssl.p12", "", "chains/cas.pem")
 }

@@ -1,4 +1,4 @@
-//! Reading changed stores, and which certificates may replace another.
+//! Tests of reloading changed stores, and of which certificates may replace the current one.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Reading stores, and which certificates a handshake accepts.
+//! Tests of reading stores, and of which certificates a handshake accepts.
 
 use chronik_tls::rustls::{ClientConnection, Connection, ServerConnection};
 use chronik_tls::{Certificate, ClientAuth, Store, TlsSettings};
@@ -64,7 +64,7 @@ fn the_stores_of_openssl_and_keytool_are_read() {
         ("node.pem", "node-key-aes.pem", "", &chain[..1]),
         ("node.pem", "node-key-3des.pem", "", &chain[..1]),
         ("keytool.p12", "", "trust.p12", &["CN=localhost", "CN=root"]),
-        // As a trust store, a key store does not vouch for what its own issuers have signed.
+        // When a key store is used as a trust store, the issuers of its key are not trusted.
         ("", "", "openssl.p12", &chain[..1]),
     ] {
         let read = subjects(&settings(keystore, key, truststore));
@@ -85,7 +85,7 @@ fn jks_stores_are_read_with_their_two_passwords() {
     let error = subjects(&both).unwrap_err();
     assert!(error.contains("(ssl.truststore.password)"), "{error}");
 
-    // Its imported CA and its own certificate are trusted, but not the issuer in the key's chain.
+    // The store's imported CA and its own certificate are trusted, but the issuer in the key's chain is not.
     let trusted = subjects(&settings("", "", "chains/node.jks")).unwrap();
     assert!(trusted.len() == 2 && !trusted.contains(&"CN=upper".to_owned()));
 }
@@ -250,7 +250,7 @@ fn a_host_name_is_verified_unless_that_is_turned_off() {
     let modern = client.clone();
     let version_1 = settings("version-1.pem", "version-1-key.pem", "root.pem");
     assert_eq!(handshake(&client, &modern, "127.0.0.1"), Ok(()));
-    // `node` is the common name, which does not count beside alternative names.
+    // `node` is the common name, which is ignored if the certificate has alternative names.
     for server in [&modern, &version_1] {
         assert!(
             handshake(&client, server, "node")

@@ -1,4 +1,5 @@
-//! Connections of a [`TlsContext`] against tokio-rustls, over a pipe that splits records anywhere.
+//! Tests the connections of a [`TlsContext`] against tokio-rustls, over a pipe that splits records at arbitrary
+//! positions.
 
 use std::sync::Arc;
 

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! without groups: principal string
-//! with groups:    empty string, version u8, principal string, option of a list of names; none is unknown
+//! with groups:    empty string, version u8, principal string, optional list of names (absent means unknown)
 //! ```
-//! The second form needs level 18 of `chronik.version`. An older node refuses it, because a principal is never empty.
+//! The second form needs level 18 of `chronik.version`. An older node rejects it, because a principal is never empty.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,23 +15,24 @@ use crate::codec::{DecodeError, Reader, Writer};
 
 const VERSION: u8 = 1;
 
-/// What a login says about the groups of its user. Cheap to clone.
+/// The groups of a user, as determined at login. Cheap to clone.
 #[derive(Clone, Eq, Debug)]
 pub enum Groups {
-    /// No ACL of a group applies.
+    /// No group ACL applies.
     None,
-    /// Sorted, and each as `Group:NAME`.
+    /// The user's groups, sorted, each in the form `Group:NAME`.
     Known(Arc<[String]>),
-    /// Of a delegation token, and of a single sign-on without the claim.
-    /// The DENY of every group applies, and the ALLOW of none.
+    /// The groups are unknown, as for a delegation token, or for a single sign-on without the groups claim. The DENY
+    /// ACLs of every group apply, and no group's ALLOW ACLs do.
     Unknown,
 }
 
 impl Groups {
-    /// Begins the principal of a group's ACL.
+    /// The prefix of the principal in a group ACL.
     pub const PREFIX: &str = "Group:";
 
-    /// The groups with these names. `Group:*` is no wildcard, and no group can claim its ACLs either.
+    /// Creates the groups with these names. The name `*` is dropped: `Group:*` is not a wildcard, and no group may
+    /// obtain its ACLs either.
     pub fn named<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
         let names: BTreeSet<_> = names
             .into_iter()
@@ -45,7 +46,7 @@ impl Groups {
         )
     }
 
-    /// The known groups, as ACLs name them.
+    /// The known groups in the form `Group:NAME`, as in ACLs.
     pub fn principals(&self) -> &[String] {
         match self {
             Self::Known(principals) => principals,
@@ -53,7 +54,7 @@ impl Groups {
         }
     }
 
-    /// The known groups, as the token names them.
+    /// The known groups without the prefix, as in the token.
     pub fn names(&self) -> impl ExactSizeIterator<Item = &str> {
         self.principals()
             .iter()
@@ -61,7 +62,7 @@ impl Groups {
     }
 }
 
-/// Requests compare their groups with those of a cached decision, so clones are equal at once.
+/// Every request compares its groups with those of a cached decision, so clones are compared by pointer first.
 impl PartialEq for Groups {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
@@ -72,7 +73,7 @@ impl PartialEq for Groups {
 }
 
 impl Principal {
-    /// For a node that authorizes a request of this principal.
+    /// Writes the principal with its groups, for another node that authorizes a request of this principal.
     pub fn write_with_groups(&self, w: &mut Writer) {
         if self.groups == Groups::None {
             return w.str(self.as_str());

@@ -1,4 +1,4 @@
-//! One writer erases a key while another appends, merges and sweeps, in the store with faults.
+//! One writer erases a key while another appends, merges and sweeps, in a store that injects faults.
 
 use chronik_protocol::generated::EraseTableRowsRequest;
 use chronik_protocol::generated::erase_table_rows_request::ErasedKey;
@@ -32,7 +32,7 @@ async fn an_erasure_that_is_reported_complete_has_left_the_key_in_no_object_and_
             ..Default::default()
         };
         let erase = async {
-            // After the key's last record, and before the topic's.
+            // The erasure starts after the last record with the key, and before the last record of the topic.
             sleep(Duration::from_secs(22)).await;
             let is_complete = || {
                 let is_done = writers[0].erase(&request).unwrap().is_done;
@@ -57,7 +57,8 @@ async fn an_erasure_that_is_reported_complete_has_left_the_key_in_no_object_and_
             () = run(&writers[1]) => {}
             () = erase => {}
         }
-        // The key is the lower bound in the footer of each file that has it, and in the file's manifest.
+        // Searching the bytes is enough, because the key appears as the lower bound in the footer and the manifest of
+        // each file that contains it.
         for (key, bytes) in store
             .objects
             .lock()

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::{RECORDS, TOPIC};
 
-/// Holds the time at which it was empty.
+/// Holds the time at which the topic was empty.
 pub(super) struct GrowingTopic(pub(super) Instant);
 
 impl crate::Node for GrowingTopic {

@@ -1,4 +1,5 @@
-//! In format 2 a row keeps its record's meaning: its type, its renamed fields, and whatever has no column.
+//! Tests that in format 2 a row preserves the meaning of its record: the record's type, its renamed fields, and any
+//! data that has no column.
 
 use chronik_iceberg::{Change, Commit, Current};
 
@@ -10,7 +11,7 @@ fn topic(format: Format, texts: &[&str]) -> Topic {
     topic
 }
 
-/// Without the columns that name the schema.
+/// Returns the row without the columns for the tombstone flag, the schema id and the type.
 fn fields(row: &str) -> String {
     let is_own = |word: &&str| {
         ["kafka_tombstone", "kafka_schema_id", "kafka_type"]
@@ -31,7 +32,7 @@ impl Topic {
             .collect()
     }
 
-    /// As a table that has rows.
+    /// Upgrades the table to format 2 as if it already had rows.
     fn upgrade(&mut self) {
         let file = FileWriter::new(self.metadata.schema())
             .unwrap()
