@@ -209,7 +209,7 @@ fn the_json_schema_takes_an_export_and_refuses_misspelt_keys() {
 
 /// If the digests changed, a starting node would treat every item as changed.
 #[tokio::test]
-async fn the_digests_of_level_22_stay() {
+async fn the_item_digests_of_level_22_do_not_change() {
     let mut spec = read(
         r#"
 cluster: {config: {log.retention.ms: 2w}}

@@ -143,11 +143,13 @@ async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {
     let mut acls = fetch(&client).await?;
     let stored = acls.clone();
     // The DENY ACLs of a role are removed too, unless a remaining grant also needs them.
-    let [going, staying] = [true, false].map(|is_named| {
+    let [denies_of_removed, denies_of_kept] = [true, false].map(|is_named| {
         let grants = stored.iter().filter(|acl| selection.names(acl) == is_named);
         Vec::from_iter(grants.flat_map(|acl| selection.exceptions(acl)))
     });
-    acls.retain(|acl| selection.names(acl) || (going.contains(acl) && !staying.contains(acl)));
+    acls.retain(|acl| {
+        selection.names(acl) || (denies_of_removed.contains(acl) && !denies_of_kept.contains(acl))
+    });
     if acls.is_empty() && !args.get_flag("if-exists") {
         return Err(failure(
             "no ACL matches: `chronik acl list` lists them; DENY needs --deny, and PREFIXED needs --prefixed",

@@ -177,14 +177,17 @@ async fn test(args: &ArgMatches, client: &Client) -> Outcome {
     note_unavailable(&unavailable, !results.is_empty())?;
     let (mut items, mut lines, mut is_good) = (Vec::new(), Vec::new(), unavailable.is_empty());
     for (node, deliveries) in &results {
-        let missing = deliveries.iter().all(|it| it.setting != URL).then_some((
-            URL,
-            Some("it is not set; add it to the node's settings, and restart the node"),
-        ));
+        let missing = deliveries
+            .iter()
+            .all(|delivery| delivery.setting != URL)
+            .then_some((
+                URL,
+                Some("it is not set; add it to the node's settings, and restart the node"),
+            ));
         for (setting, error) in missing.into_iter().chain(
             deliveries
                 .iter()
-                .map(|it| (&*it.setting, it.error.as_deref())),
+                .map(|delivery| (&*delivery.setting, delivery.error.as_deref())),
         ) {
             is_good &= error.is_none();
             items.push(json!({ "node": node.get(), "setting": setting, "error": error }));

@@ -30,7 +30,7 @@ pub(crate) fn command() -> Command {
             .action(ArgAction::Append),
         );
     Command::new("client")
-        .about("Show who writes and reads")
+        .about("Show the clients that produce and consume")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(cluster::with_json_and_bootstrap(list))
@@ -123,7 +123,7 @@ fn row(client: &ClientUse) -> Vec<String> {
         client
             .refused
             .iter()
-            .map(|it| format!("{} {} ({})", it.api, it.error, it.count)),
+            .map(|refusal| format!("{} {} ({})", refusal.api, refusal.error, refusal.count)),
     );
     let rate = format!("{:.1}", client.requests.per_second);
     let cells = [
@@ -150,7 +150,7 @@ fn row(client: &ClientUse) -> Vec<String> {
 
 fn topics(bytes: &BTreeMap<String, Amount>) -> String {
     let mut busiest = Vec::from_iter(bytes);
-    busiest.sort_by(|(_, one), (_, other)| other.per_second.total_cmp(&one.per_second));
+    busiest.sort_by(|(_, amount), (_, other)| other.per_second.total_cmp(&amount.per_second));
     some_of(
         busiest
             .into_iter()

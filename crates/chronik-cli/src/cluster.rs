@@ -140,10 +140,10 @@ pub(crate) async fn connect_to(target: &Target, options: ClientOptions) -> Resul
 /// Like [`explain`], for a request that any of `addresses` could serve. If none is reachable, the message lists them
 /// all.
 fn explain_at(addresses: &[String], error: &ClientError) -> Failure {
-    Failure::new(ExitCode::Failure, words_at(addresses, error))
+    Failure::new(ExitCode::Failure, message_for_addresses(addresses, error))
 }
 
-fn words_at(addresses: &[String], error: &ClientError) -> String {
+fn message_for_addresses(addresses: &[String], error: &ClientError) -> String {
     match (error.root(), addresses) {
         (ClientError::Connect { .. }, [others @ .., last]) if !others.is_empty() => format!(
             "cannot reach a broker at {} or {last}: start them, or pass other brokers with --bootstrap HOST:PORT,HOST:PORT",
@@ -180,7 +180,7 @@ pub(crate) fn note_unavailable(unavailable: &Unavailable, has_response: bool) ->
         .collect();
     if !has_response {
         return Err(crate::failure(format!(
-            "the request failed on  {}",
+            "the request failed on {}",
             reasons.join("; ")
         )));
     }
@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_connection_says_that_the_node_is_not_there() {
+    fn a_refused_connection_advises_starting_the_node() {
         let error = ClientError::Connect {
             addr: "h:1".into(),
             kind: std::io::ErrorKind::ConnectionRefused,
@@ -301,9 +301,9 @@ mod tests {
             message: "refused".into(),
         };
         let all = ["h:1", "h:2", "h:3"].map(str::to_owned);
-        let text = words_at(&all, &error);
+        let text = message_for_addresses(&all, &error);
         assert!(text.contains("at h:1, h:2 or h:3: start them"), "{text}");
-        assert_eq!(words_at(&all[2..], &error), words(&error));
+        assert_eq!(message_for_addresses(&all[2..], &error), words(&error));
     }
 
     #[test]
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistyped_topic_is_not_to_be_created() {
+    fn a_mistyped_topic_gets_a_suggestion_instead_of_advice_to_create_it() {
         let known = ["orders", "payments"];
         assert_eq!(
             mistyped("order", known.into_iter()),

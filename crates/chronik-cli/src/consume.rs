@@ -349,13 +349,13 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
                 format!("interrupted before the end of the topic; {printed} records were printed");
             Err(Failure::new(ExitCode::Failure, text))
         }
-        Some(Ok(end)) => enough(&plan, printed, end),
+        Some(Ok(end)) => check_count(&plan, printed, end),
         // With `--timeout` and no other end, reaching the timeout is a success.
         None if plan.count.is_none() && plan.stop == Stop::Never => Ok(()),
         None => {
             let timeout = plan.timeout.unwrap_or_default();
             let limit = format!("within {timeout:?}");
-            enough(&plan, printed, &limit)?;
+            check_count(&plan, printed, &limit)?;
             let text = format!(
                 "the end of the topic was not reached {limit}; {printed} records were printed"
             );
@@ -366,21 +366,21 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
 
 /// After a signal, a member waits for a slow reader of the output only for a limited time, or until a second signal.
 async fn give_up_on_output(signals: &Signals) -> Failure {
-    let patience = async {
+    let grace_period = async {
         signals.wait_for(1).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         output::note("waiting for the reader of standard output; interrupt again to stop now");
         tokio::time::sleep(FLUSH_AFTER_SIGNAL_MAX).await;
     };
     tokio::select! {
-        () = patience => {}
+        () = grace_period => {}
         () = signals.wait_for(2) => {}
     }
     let text = "interrupted while standard output was blocked; the last record may be incomplete, and the group will receive all records since its last commit or acknowledgement again";
     Failure::new(ExitCode::Failure, text)
 }
 
-fn enough(plan: &Plan, printed: u64, limit: &str) -> Outcome {
+fn check_count(plan: &Plan, printed: u64, limit: &str) -> Outcome {
     match plan.count {
         Some(count) if printed < count => Err(Failure::new(
             ExitCode::Failure,
@@ -582,14 +582,14 @@ mod tests {
     }
 
     #[test]
-    fn too_few_records_are_told_with_their_number() {
+    fn too_few_records_are_reported_with_their_number() {
         let args = parse(&["--from-beginning", "--count", "3"]).unwrap();
         let plan = Plan::new(&args, NOW).unwrap();
-        let failure = enough(&plan, 2, "before the end of the topic").unwrap_err();
+        let failure = check_count(&plan, 2, "before the end of the topic").unwrap_err();
         assert_eq!(
             failure.message,
             "received only 2 of 3 records before the end of the topic"
         );
-        assert!(enough(&plan, 3, "before the end of the topic").is_ok());
+        assert!(check_count(&plan, 3, "before the end of the topic").is_ok());
     }
 }

@@ -43,14 +43,18 @@ fn has_flag(command: &Command, flag: &str) -> bool {
         let mut long = aliases
             .chain(arg.get_long())
             .map(|name| format!("--{name}"));
-        long.any(|name| name == flag) || arg.get_short().is_some_and(|it| format!("-{it}") == flag)
+        long.any(|name| name == flag)
+            || arg
+                .get_short()
+                .is_some_and(|short| format!("-{short}") == flag)
     })
 }
 
 /// Checks that the subcommands and flags among these words exist.
 fn check_names(root: &Command, words: &[String]) -> Result<(), String> {
     let (mut command, mut words) = (root, words.iter().peekable());
-    while let Some(word) = words.next_if(|it| command.has_subcommands() && !it.starts_with('-')) {
+    while let Some(word) = words.next_if(|word| command.has_subcommands() && !word.starts_with('-'))
+    {
         match command.find_subcommand(word) {
             Some(child) => command = child,
             None if is_placeholder(word) => return Ok(()),
@@ -141,9 +145,9 @@ fn check_sentences(root: &Command, text: &str, is_page: bool) -> Vec<(String, Re
             _ if is_bare_command(&words) => &words,
             (first, [flag, ..]) if is_page && flag.starts_with("--") && first != "verify" => {
                 // This is a subcommand without its parent command, such as `remove-node --shrink`.
-                let families = root
-                    .get_subcommands()
-                    .filter(|it| it.get_name() != "help" && it.find_subcommand(first).is_some());
+                let families = root.get_subcommands().filter(|family| {
+                    family.get_name() != "help" && family.find_subcommand(first).is_some()
+                });
                 let results = families.map(|family| check_names(family, &words));
                 return Some((span.to_owned(), results.reduce(Result::or)?));
             }
@@ -172,7 +176,9 @@ fn files_below(folder: &Path, extensions: &[&str], found: &mut Vec<PathBuf>) {
         let path = entry.unwrap().path();
         if path.is_dir() && !path.ends_with("node_modules") {
             files_below(&path, extensions, found);
-        } else if (path.extension()).is_some_and(|own| extensions.iter().any(|it| own == *it)) {
+        } else if (path.extension())
+            .is_some_and(|own| extensions.iter().any(|extension| own == *extension))
+        {
             found.push(path);
         }
     }

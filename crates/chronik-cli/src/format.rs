@@ -5,7 +5,7 @@
 //! %k key     %v value       %h headers as k=v,k=v            %% a percent sign
 //! %s value   %K key size    %V, %S value size                %{NAME} one header
 //! ```
-//! `\n`, `\r`, `\t`, `\0` and `\\` stand for what they do everywhere. Bytes are printed as they are.
+//! `\n`, `\r`, `\t`, `\0` and `\\` have their usual meanings. Bytes are printed as they are.
 
 use chronik_client::FetchedRecord;
 
@@ -128,8 +128,8 @@ impl Field {
                 out.extend_from_slice(record.value.as_deref().unwrap_or(null.as_bytes()));
             }
             Self::Headers => {
-                for (place, header) in record.headers.iter().enumerate() {
-                    if place > 0 {
+                for (index, header) in record.headers.iter().enumerate() {
+                    if index > 0 {
                         out.push(b',');
                     }
                     out.extend_from_slice(&header.key);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_format_that_means_nothing_is_refused() {
+    fn an_invalid_format_is_refused() {
         for text in ["%", "%x", "%{a", "\\x", "a\\", "%v\\"] {
             assert!(Format::parse(text).is_err(), "{text}");
         }

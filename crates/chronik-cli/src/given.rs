@@ -41,7 +41,7 @@ const SINGLE_ADDRESSES: [&str; 4] = [
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
 
 /// Raw settings: the name, value and source of each.
-pub(crate) type Given = Vec<(String, String, Source)>;
+pub(crate) type RawSettings = Vec<(String, String, Source)>;
 
 /// A node's resolved settings, with the warnings about them.
 pub(crate) struct Configured {
@@ -122,16 +122,16 @@ pub(crate) fn with_flags(
 /// Merges the file, the environment and the flags, in rising precedence, and reads the cluster secret. All problems are
 /// reported in one message.
 pub(crate) fn read(file: Option<&str>, args: &ArgMatches) -> Result<Configured, Failure> {
-    read_with_defaults(file, args, Given::new())
+    read_with_defaults(file, args, RawSettings::new())
 }
 
 /// Like [`read`], but uses `defaults` for the settings that no source sets.
 pub(crate) fn read_with_defaults(
     file: Option<&str>,
     args: &ArgMatches,
-    defaults: Given,
+    defaults: RawSettings,
 ) -> Result<Configured, Failure> {
-    let mut flags = Given::new();
+    let mut flags = RawSettings::new();
     for pair in args
         .try_get_many::<String>("set")
         .ok()
@@ -156,8 +156,12 @@ pub(crate) fn read_with_defaults(
     let weaknesses = found
         .config
         .weaknesses(found.config.has_internal_listener());
-    let mistakes = weaknesses.into_iter().filter(|one| one.is_likely_mistake);
-    found.remarks.extend(mistakes.map(|one| one.message));
+    let mistakes = weaknesses
+        .into_iter()
+        .filter(|weakness| weakness.is_likely_mistake);
+    found
+        .remarks
+        .extend(mistakes.map(|weakness| weakness.message));
     Ok(found)
 }
 
@@ -175,7 +179,7 @@ fn use_default_registry_address(config: &mut NodeConfig) {
 /// Applies the environment over a node's file. A command that only queries the node does not need the
 /// cluster secret, and may lack permission to read it.
 pub(crate) fn read_without_secret(file: &str) -> Result<NodeConfig, Failure> {
-    Ok(read_all(Some(file), Given::new(), Given::new())?.config)
+    Ok(read_all(Some(file), RawSettings::new(), RawSettings::new())?.config)
 }
 
 /// Reads the values of the file and the environment by name. They are not validated as a whole, because a health probe
@@ -206,7 +210,11 @@ fn is_secret((name, value, _): &(String, String, Source)) -> bool {
     is_sensitive && !is_public && !matches!(value.trim(), "" | "none")
 }
 
-fn read_all(path: Option<&str>, flags: Given, defaults: Given) -> Result<Configured, Failure> {
+fn read_all(
+    path: Option<&str>,
+    flags: RawSettings,
+    defaults: RawSettings,
+) -> Result<Configured, Failure> {
     let invalid = |why: String| usage(format!("invalid configuration: {why}"));
     let mut remarks = Vec::new();
     let ConfigFile {
@@ -254,7 +262,7 @@ fn read_all(path: Option<&str>, flags: Given, defaults: Given) -> Result<Configu
 
 /// Kafka starts even with settings that it does not use, so in a properties file an unknown setting gets a warning,
 /// whereas in TOML it is an error. An unknown setting that was meant to restrict access is still an error.
-fn remove_unused(given: &mut Given, warnings: &mut Vec<String>) -> Result<(), String> {
+fn remove_unused(given: &mut RawSettings, warnings: &mut Vec<String>) -> Result<(), String> {
     let mut unused = Vec::new();
     for (name, value, source) in given.extract_if(.., |(name, ..)| !kafka::is_known(name)) {
         check_unknown_restriction(&name, &value)
@@ -274,7 +282,7 @@ fn remove_unused(given: &mut Given, warnings: &mut Vec<String>) -> Result<(), St
 }
 
 /// Returns the typed settings, or all problems in one line.
-pub(crate) fn resolve(given: Given) -> Result<NodeConfig, String> {
+pub(crate) fn resolve(given: RawSettings) -> Result<NodeConfig, String> {
     NodeConfig::resolve(given).map_err(|problems| {
         let lines: Vec<String> = problems.iter().map(ToString::to_string).collect();
         lines.join("; ")
@@ -282,7 +290,7 @@ pub(crate) fn resolve(given: Given) -> Result<NodeConfig, String> {
 }
 
 /// Reads the cluster secret settings from the environment variables.
-pub(crate) fn secret_from_environment() -> Given {
+pub(crate) fn secret_from_environment() -> RawSettings {
     let mut given = environment::read(std::env::vars_os(), &mut Vec::new()).unwrap_or_default();
     given.retain(|(name, ..)| name.starts_with("chronik.cluster.secret"));
     given
@@ -293,7 +301,7 @@ fn usage(text: String) -> Failure {
 }
 
 /// Collects the settings that were passed as flags.
-pub(crate) fn from_flags(args: &ArgMatches) -> Given {
+pub(crate) fn from_flags(args: &ArgMatches) -> RawSettings {
     let mut given = Vec::new();
     for setting in SETTINGS.iter().filter(|setting| setting.flag.is_some()) {
         if let Ok(Some(values)) = args.try_get_many::<String>(setting.name) {
@@ -351,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flag_that_is_given_alone_says_yes() {
+    fn a_boolean_flag_without_a_value_means_true() {
         let given = |flag| {
             let command = with_settings(Command::new("start").arg(Arg::new("FILE")));
             let args = command.get_matches_from(["start", flag, "file"]);

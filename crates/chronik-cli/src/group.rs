@@ -19,7 +19,7 @@ use crate::confirm::yes_flag;
 use crate::{guard, usage};
 
 /// How long the calculation of a lag waits for a coordinator, and for the leaders of the partitions.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn command() -> Command {
     Command::new("group")

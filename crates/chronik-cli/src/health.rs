@@ -73,8 +73,8 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 
 async fn report(args: &ArgMatches) -> Outcome {
     let probe = Probe::new(args)?;
-    let patience = args.get_one::<Duration>("wait").copied();
-    let deadline = Instant::now() + patience.unwrap_or_default();
+    let wait = args.get_one::<Duration>("wait").copied();
+    let deadline = Instant::now() + wait.unwrap_or_default();
     let (is_healthy, detail) = loop {
         let (is_healthy, detail) = probe.check().await;
         if is_healthy || Instant::now() + POLL > deadline {

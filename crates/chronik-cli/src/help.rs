@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn habitual_names_run_the_commands_that_they_mean() {
+    fn an_alias_runs_the_command_that_it_stands_for() {
         let parse = |line: &str| {
             crate::spellings::parse(
                 crate::command("1"),

@@ -49,7 +49,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     let path: &String = args.get_one("PATH").expect("clap requires the path");
     let mut out = Output::new();
     let (as_json, mut file) = (args.get_flag("json"), String::new());
-    let inspection = look(Path::new(path), |line| match (print, as_json) {
+    let inspection = inspect_path(Path::new(path), |line| match (print, as_json) {
         (false, _) => Ok(()),
         (true, false) => out.line(line),
         // The entries of a file are indented below its name.
@@ -106,7 +106,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 }
 
 /// Inspects all files under `path`, and passes each line of the description to `line`.
-fn look(path: &Path, mut line: impl FnMut(&str) -> Outcome) -> Result<Inspection, Failure> {
+fn inspect_path(path: &Path, mut line: impl FnMut(&str) -> Outcome) -> Result<Inspection, Failure> {
     let shown = path.display();
     if let Err(error) = std::fs::metadata(path) {
         return Err(Failure::new(
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     fn silent(path: &Path) -> Result<Inspection, Failure> {
-        look(path, |_| Ok(()))
+        inspect_path(path, |_| Ok(()))
     }
 
     #[test]
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_found_and_sound_files_pass() {
+    fn corruption_is_found_and_intact_files_pass() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("00000000000000000000.index"), [0; 8]).unwrap();
         assert_eq!(silent(dir.path()).unwrap().damage, []);

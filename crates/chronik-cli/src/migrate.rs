@@ -98,7 +98,7 @@ fn replicas_option() -> Arg {
 pub(crate) fn rate_option(help: &'static str) -> Arg {
     let parse = |text: &str| match quota_value("consumer_byte_rate", text)? {
         // A small bare number such as `50` almost always means that the unit is missing.
-        rate if rate < 1000.0 => Err("the least is 1kB; write a unit, as in 50MB".to_owned()),
+        rate if rate < 1000.0 => Err("the minimum is 1kB; write a unit, as in 50MB".to_owned()),
         rate => Ok(rate as u64),
     };
     option("rate", "BYTES", help).value_parser(parse)

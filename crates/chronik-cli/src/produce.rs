@@ -273,9 +273,9 @@ struct Summary {
 }
 
 impl Summary {
-    fn fail(&mut self, place: InputLocation, reason: String) {
+    fn fail(&mut self, location: InputLocation, reason: String) {
         self.failed += 1;
-        self.first.get_or_insert((place, reason));
+        self.first.get_or_insert((location, reason));
     }
 }
 
@@ -311,8 +311,8 @@ async fn produce(args: &ArgMatches) -> Outcome {
             format!("cannot collect the delivery results: {error}"),
         )
     })?;
-    if let Err((place, reason)) = stopped {
-        summary.fail(place, reason);
+    if let Err((location, reason)) = stopped {
+        summary.fail(location, reason);
     }
     report(summary)
 }
@@ -355,7 +355,7 @@ async fn send_all(
     let mut pieces = reader::start(&input);
     let (mut is_first, mut has_warned, mut has_uncommitted) = (true, false, false);
     while let Some(batch) = pieces.recv().await {
-        for (place, piece) in batch {
+        for (location, piece) in batch {
             // Input after a failure is not produced, because the order of the records would then differ from the input.
             if *is_failed.borrow() {
                 return Ok(());
@@ -365,17 +365,17 @@ async fn send_all(
                 match piece.and_then(|piece| input.encoded_record(&piece, now, &common.encoding)) {
                     Ok(None) => continue,
                     Ok(Some(given)) => common.without_ignored(given),
-                    Err(reason) => return Err((place, reason)),
+                    Err(reason) => return Err((location, reason)),
                 };
             if !has_warned && let Some(warning) = given.timestamp.and_then(epoch::unit_warning) {
                 has_warned = true;
                 super::output::note(&format!(
-                    "chronik: warning: {place}: {warning}. Retention counts from the timestamp, so an old record may be deleted at once"
+                    "chronik: warning: {location}: {warning}. Retention counts from the timestamp, so an old record may be deleted at once"
                 ));
             }
             if given.is_uncommitted && !std::mem::replace(&mut has_uncommitted, true) {
                 super::output::note(&format!(
-                    "chronik: warning: {place}: this record's transaction was not committed, but consumers will receive its copy"
+                    "chronik: warning: {location}: this record's transaction was not committed, but consumers will receive its copy"
                 ));
             }
             let sending = send(producer, topic, common, given, now);
@@ -387,9 +387,9 @@ async fn send_all(
             };
             match sent {
                 // The send cannot fail, because the collector runs until this sender is dropped.
-                Ok(Ok(delivery)) => drop(collected.send((place, Instant::now(), delivery))),
-                Ok(Err(error)) => return Err((place, cluster::words(&error))),
-                Err(_) => return Err((place, timed_out(limit))),
+                Ok(Ok(delivery)) => drop(collected.send((location, Instant::now(), delivery))),
+                Ok(Err(error)) => return Err((location, cluster::words(&error))),
+                Err(_) => return Err((location, timed_out(limit))),
             }
         }
     }
@@ -431,7 +431,7 @@ async fn collect(
 ) -> Summary {
     let mut summary = Summary::default();
     let mut since = Instant::now();
-    while let Some((place, sent_at, delivery)) = deliveries.recv().await {
+    while let Some((location, sent_at, delivery)) = deliveries.recv().await {
         if summary.first.is_none() {
             since = since.max(sent_at);
         }
@@ -449,7 +449,7 @@ async fn collect(
             true => "; the record may still have been written",
             false => "",
         };
-        summary.fail(place, format!("{reason}{unsure}"));
+        summary.fail(location, format!("{reason}{unsure}"));
     }
     summary
 }
@@ -467,9 +467,9 @@ fn report(summary: Summary) -> Outcome {
             }
             Ok(())
         }
-        Some((place, reason)) => Err(Failure::new(
+        Some((location, reason)) => Err(Failure::new(
             ExitCode::Failure,
-            format!("{place}: {reason} ({acknowledged} records acknowledged, {failed} failed)"),
+            format!("{location}: {reason} ({acknowledged} records acknowledged, {failed} failed)"),
         )),
     }
 }
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_line_says_goes_before_what_every_record_gets() {
+    fn the_fields_of_a_line_override_the_options_for_all_records() {
         let args = parse(&["--key", "k", "--partition", "1", "--header", "a=b=c"]).unwrap();
         let common = Common::new(&args);
         let (partition, record) = common.apply(Given::default(), 7);
@@ -539,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_failure_is_named_with_how_many_there_were() {
+    fn the_error_names_the_first_failure_and_the_number_of_failures() {
         let mut summary = Summary {
             acknowledged: 5,
             ..Summary::default()

@@ -63,7 +63,10 @@ async fn check(args: &ArgMatches) -> Outcome {
     }
 }
 
-async fn collect(client: &Client, warning: Duration) -> Result<(Vec<Report>, Findings), Failure> {
+async fn collect(
+    client: &Client,
+    expires_within: Duration,
+) -> Result<(Vec<Report>, Findings), Failure> {
     // The nodes are not taken from the Metadata response, because it omits nodes that are fenced or lack the listener
     // of this connection.
     let nodes = client.poll_operations(false).await.map_err(explain)?.nodes;
@@ -80,7 +83,10 @@ async fn collect(client: &Client, warning: Duration) -> Result<(Vec<Report>, Fin
             );
             continue;
         };
-        match client.security_report_at(&broker.addr, warning).await {
+        match client
+            .security_report_at(&broker.addr, expires_within)
+            .await
+        {
             Ok(report) => {
                 for finding in &report.findings {
                     add(&finding.code, finding.message.to_string());
@@ -227,21 +233,21 @@ fn to_text(reports: &[Report], findings: &Findings) -> String {
 
 fn to_json(reports: &[Report], findings: &Findings) -> Value {
     let nodes = reports.iter().map(|report| {
-        let entries = report.entry_points.iter().map(|one| {
+        let entries = report.entry_points.iter().map(|entry| {
             json!({
-                "kind": &*one.kind,
-                "name": &*one.name,
-                "address": &*one.address,
-                "tls": one.encrypted,
-                "requires": &*one.requires,
+                "kind": &*entry.kind,
+                "name": &*entry.name,
+                "address": &*entry.address,
+                "tls": entry.encrypted,
+                "requires": &*entry.requires,
             })
         });
-        let certificates = report.certificates.iter().map(|one| {
+        let certificates = report.certificates.iter().map(|certificate| {
             json!({
-                "listener": &*one.listener,
-                "store": &*one.store,
-                "subject": &*one.subject,
-                "expiry_ms": one.expiry_ms,
+                "listener": &*certificate.listener,
+                "store": &*certificate.store,
+                "subject": &*certificate.subject,
+                "expiry_ms": certificate.expiry_ms,
             })
         });
         json!({

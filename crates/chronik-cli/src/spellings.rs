@@ -152,7 +152,7 @@ fn tip(root: &Command, args: &[OsString], error: &clap::Error) -> Option<String>
     if command.has_subcommands() {
         return Some(format!(
             "write `chronik {}`, then its options",
-            meant(root, args)?
+            guess_command(root, args)?
         ));
     }
     let unknown = error.get(ContextKind::InvalidArg)?.to_string();
@@ -173,7 +173,7 @@ fn tip(root: &Command, args: &[OsString], error: &clap::Error) -> Option<String>
 
 /// Guesses the intended command: one whose words all appear among the arguments, in any order, in singular or plural,
 /// or as an option such as `--list`.
-fn meant(root: &Command, args: &[OsString]) -> Option<String> {
+fn guess_command(root: &Command, args: &[OsString]) -> Option<String> {
     let mut words = Vec::new();
     for word in args.iter().skip(1).filter_map(|word| word.to_str()) {
         let word = word.trim_start_matches("--");

@@ -10,7 +10,7 @@ use clap::{ArgMatches, Command};
 use tempfile::TempDir;
 
 pub use self::summary::Summary;
-use super::given::{self, Configured, Given, with_settings};
+use super::given::{self, Configured, RawSettings, with_settings};
 use super::{Failure, Outcome, Server, StartupFiles};
 use crate::args::flag;
 
@@ -59,7 +59,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     let file = args.get_one::<String>(given::FILE).map(String::as_str);
     let defaults = match args.get_flag("dev") {
         true => development_defaults(args.get_flag("demo")),
-        false => Given::new(),
+        false => RawSettings::new(),
     };
     let Configured {
         mut config,
@@ -93,7 +93,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     })
 }
 
-fn development_defaults(has_demo: bool) -> Given {
+fn development_defaults(has_demo: bool) -> RawSettings {
     let mut defaults = vec![("group.initial.rebalance.delay.ms", "0")];
     if has_demo {
         // Log only warnings, because more log lines would push the demo's suggestions off the screen.

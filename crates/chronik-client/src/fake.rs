@@ -44,7 +44,7 @@ pub(crate) enum Fault {
     /// The connection closes before the request is handled.
     Lost,
     /// The connection closes after the request is handled, without a response.
-    AnswerLost,
+    ResponseLost,
 }
 
 #[derive(Default)]
@@ -141,7 +141,7 @@ impl Fake {
                 return;
             }
             let answer = self.answer(&frame, fault);
-            if fault == Fault::AnswerLost {
+            if fault == Fault::ResponseLost {
                 return;
             }
             if let Some(mut rope) = answer
@@ -305,8 +305,8 @@ impl State {
                 return Ok(*offset);
             }
             let expected = known.last().map_or(0, |(first, count, _)| first + count);
-            let is_free = known.is_empty() && self.accepts_any_first_sequence;
-            if header.base_sequence != expected && !is_free {
+            let may_start_anywhere = known.is_empty() && self.accepts_any_first_sequence;
+            if header.base_sequence != expected && !may_start_anywhere {
                 return Err(ErrorCode::OutOfOrderSequenceNumber.code());
             }
             known.push((header.base_sequence, header.count, offset));
@@ -321,25 +321,30 @@ impl State {
         let mut response = FetchResponse::default();
         for topic in &request.topics {
             let name = self.name_of(&topic.topic, topic.topic_id);
-            let partition = |asked: &chronik_protocol::generated::fetch_request::FetchPartition| {
-                let log = &self.logs[&name][usize::try_from(asked.partition).unwrap()];
-                let header = |batch: &Bytes| BatchHeader::parse(batch).unwrap();
-                let end = log.last().map_or(0, |last| header(last).next_offset());
-                let wanted = log
-                    .iter()
-                    .filter(|batch| header(batch).next_offset() > asked.fetch_offset);
-                let records: Vec<u8> = wanted.flatten().copied().collect();
-                let out = ErrorCode::OffsetOutOfRange.code();
-                PartitionData {
-                    partition_index: asked.partition,
-                    error_code: if asked.fetch_offset > end { out } else { code },
-                    high_watermark: end,
-                    aborted_transactions: (request.isolation_level == 1)
-                        .then(|| self.transactions.aborted.clone()),
-                    records: (code == 0).then(|| records.into()),
-                    ..PartitionData::default()
-                }
-            };
+            let partition =
+                |requested: &chronik_protocol::generated::fetch_request::FetchPartition| {
+                    let log = &self.logs[&name][usize::try_from(requested.partition).unwrap()];
+                    let header = |batch: &Bytes| BatchHeader::parse(batch).unwrap();
+                    let end = log.last().map_or(0, |last| header(last).next_offset());
+                    let wanted = log
+                        .iter()
+                        .filter(|batch| header(batch).next_offset() > requested.fetch_offset);
+                    let records: Vec<u8> = wanted.flatten().copied().collect();
+                    let out = ErrorCode::OffsetOutOfRange.code();
+                    PartitionData {
+                        partition_index: requested.partition,
+                        error_code: if requested.fetch_offset > end {
+                            out
+                        } else {
+                            code
+                        },
+                        high_watermark: end,
+                        aborted_transactions: (request.isolation_level == 1)
+                            .then(|| self.transactions.aborted.clone()),
+                        records: (code == 0).then(|| records.into()),
+                        ..PartitionData::default()
+                    }
+                };
             response.responses.push(FetchableTopicResponse {
                 topic: topic.topic.clone(),
                 topic_id: topic.topic_id,
@@ -365,15 +370,16 @@ impl State {
                         .map_or(-1, |header| header.base_offset),
                 }
             };
-            let partitions = topic
-                .partitions
-                .iter()
-                .map(|asked| ListOffsetsPartitionResponse {
-                    partition_index: asked.partition_index,
-                    error_code: code,
-                    offset: find(asked.partition_index, asked.timestamp),
-                    ..ListOffsetsPartitionResponse::default()
-                });
+            let partitions =
+                topic
+                    .partitions
+                    .iter()
+                    .map(|requested| ListOffsetsPartitionResponse {
+                        partition_index: requested.partition_index,
+                        error_code: code,
+                        offset: find(requested.partition_index, requested.timestamp),
+                        ..ListOffsetsPartitionResponse::default()
+                    });
             response.topics.push(ListOffsetsTopicResponse {
                 name: topic.name.clone(),
                 partitions: partitions.collect(),

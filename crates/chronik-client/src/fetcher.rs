@@ -30,7 +30,7 @@ use crate::pool::Pool;
 pub use aborted::AbortedTransactions;
 use cursor::Cursor;
 pub use cursor::check_crc;
-use flight::Flight;
+use flight::InFlightFetch;
 
 /// How a fetcher behaves.
 #[derive(Clone, Debug)]
@@ -177,7 +177,7 @@ pub struct Fetcher {
     pool: Pool,
     options: FetcherOptions,
     cursors: BTreeMap<Key, Cursor>,
-    flights: Vec<Flight>,
+    flights: Vec<InFlightFetch>,
     /// The fetched batches that are not decompressed yet.
     batches: VecDeque<Buffered>,
     open: Option<(Key, RecordIter)>,
@@ -269,11 +269,11 @@ impl Fetcher {
             if self.is_done() {
                 return Ok(None);
             }
-            let step = match self.launch().await {
+            let step = match self.send_fetches().await {
                 Ok(()) => {
-                    let (index, answer) = flight::first(&mut self.flights).await;
+                    let (index, response) = flight::first(&mut self.flights).await;
                     let flight = self.flights.swap_remove(index);
-                    self.land(flight.keys, answer)
+                    self.handle_response(flight.keys, response)
                 }
                 Err(error) => Err(error),
             };
@@ -465,11 +465,11 @@ async fn look_up(
     isolation: IsolationLevel,
     spec: impl Fn(&PartitionRange) -> Option<OffsetSpec>,
 ) -> Result<BTreeMap<PartitionId, Offset>, ClientError> {
-    let asked: Vec<_> = ranges
+    let queries: Vec<_> = ranges
         .iter()
         .filter_map(|range| Some((range.partition, spec(range)?)))
         .collect();
-    let found = client.list_offsets_with(topic, &asked, isolation).await?;
+    let found = client.list_offsets_with(topic, &queries, isolation).await?;
     let missing = |partition: &&PartitionId| found[*partition].is_none();
     let latest: Vec<_> = found
         .keys()

@@ -39,11 +39,11 @@ pub use self::tables::{TableState, TableStatus, TablesStatus};
 pub use self::voters::Voters;
 
 /// A quorum member that has not responded for longer than this counts as unresponsive.
-const SILENT: Duration = Duration::from_secs(5);
+const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(5);
 /// A quorum member that has not been caught up for longer than this counts as lagging.
-const BEHIND: Duration = Duration::from_secs(10);
+const LAGGING_AFTER: Duration = Duration::from_secs(10);
 /// A clock skew above this is reported as a note.
-const CLOCK_MS: i64 = 500;
+const CLOCK_SKEW_MS_MAX: i64 = 500;
 
 /// The problems and warnings of a cluster.
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ pub struct Health {
     pub warnings: Vec<String>,
     pub remarks: Vec<String>,
     /// The unhealthy partitions, the worst first.
-    pub partitions: Vec<Ailing>,
+    pub partitions: Vec<PartitionProblem>,
 }
 
 /// The state of an unhealthy partition. The variants are ordered from worst to mildest.
@@ -86,7 +86,7 @@ impl fmt::Display for State {
 
 /// An unhealthy partition.
 #[derive(Debug)]
-pub struct Ailing {
+pub struct PartitionProblem {
     pub state: State,
     pub topic: String,
     pub partition: PartitionId,
@@ -98,7 +98,7 @@ pub struct Ailing {
     pub command: Option<String>,
 }
 
-impl Ailing {
+impl PartitionProblem {
     /// Explains why the partition is unhealthy.
     pub fn why(&self) -> String {
         let missing = self.missing.iter();
@@ -109,16 +109,19 @@ impl Ailing {
         let Some(command) = &self.command else {
             return missing;
         };
-        let awaited = awaited(&self.known);
-        let awaited: Vec<_> = awaited.iter().map(|id| format!("node {id}")).collect();
-        match awaited.is_empty() {
+        let leader_candidates = leader_candidates(&self.known);
+        let leader_candidates: Vec<_> = leader_candidates
+            .iter()
+            .map(|id| format!("node {id}"))
+            .collect();
+        match leader_candidates.is_empty() {
             true => {
                 format!("{missing}; needs an unclean election, which may lose records: `{command}`")
             }
             false => {
-                let awaited = awaited.join(" or ");
+                let leader_candidates = leader_candidates.join(" or ");
                 format!(
-                    "{missing}; restart {awaited}, or run an unclean election, which may lose records: `{command}`"
+                    "{missing}; restart {leader_candidates}, or run an unclean election, which may lose records: `{command}`"
                 )
             }
         }
@@ -164,7 +167,7 @@ impl Health {
             .reported
             .findings
             .iter()
-            .any(|it| it.is(code::GROUP_BLOCKED));
+            .any(|finding| finding.is(code::GROUP_BLOCKED));
         let severity = if blocks_group {
             Severity::Warning
         } else {
@@ -200,13 +203,13 @@ impl Health {
                 finding.remedy = format!("start {silent}, or repair the network between the nodes");
             }
             self.add(finding);
-            self.add_all(code::NO_CONTROLLER, emptied(overview));
+            self.add_all(code::NO_CONTROLLER, empty_nodes_problem(overview));
             self.add_all(code::NOT_CHECKED, [last_contact(overview)]);
         }
         self.add_all(
             code::OTHER_CLUSTER,
             overview
-                .strangers
+                .foreign_addresses
                 .iter()
                 .map(|(addr, id)| format!("{addr} is in another cluster ({id})")),
         );
@@ -214,7 +217,7 @@ impl Health {
             let problems = problems(*id, node, overview);
             let code = match &node.registered {
                 _ if problems.is_empty() => continue,
-                _ if node.elsewhere.is_some() => code::OTHER_CLUSTER,
+                _ if node.foreign_cluster_id.is_some() => code::OTHER_CLUSTER,
                 Some(registered) if registered.fenced => code::NODE_DOWN,
                 _ => code::NODE_UNHEALTHY,
             };
@@ -227,7 +230,7 @@ impl Health {
     }
 
     fn add_partitions(&mut self, overview: &Overview) {
-        self.partitions = ailing(overview);
+        self.partitions = unhealthy_partitions(overview);
         for (state, code) in [
             (State::Offline, code::PARTITIONS_OFFLINE),
             (State::ReadOnly, code::PARTITIONS_READ_ONLY),
@@ -238,7 +241,7 @@ impl Health {
             match self
                 .partitions
                 .iter()
-                .filter(|ailing| ailing.state == state)
+                .filter(|unhealthy| unhealthy.state == state)
                 .count()
             {
                 0 => {}
@@ -265,7 +268,7 @@ impl Health {
 
 /// A node's problems, each phrased to follow the words "node N".
 fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
-    if let Some(other) = &node.elsewhere {
+    if let Some(other) = &node.foreign_cluster_id {
         return vec![format!("is in another cluster ({other})")];
     }
     let mut problems = Vec::new();
@@ -321,7 +324,7 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
                 "has not responded since node {leader} became the controller"
             ));
         }
-        Some(ago) if ago > SILENT => {
+        Some(ago) if ago > UNRESPONSIVE_AFTER => {
             let leader = quorum.leader;
             problems.push(format!(
                 "has not responded to the controller (node {leader}) for {}",
@@ -329,7 +332,7 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
             ));
         }
         Some(_) if replica.caught_up_ago.is_none() && overview.behind(id) == Some(0) => {}
-        Some(_) if replica.caught_up_ago.is_none_or(|ago| ago > BEHIND) => {
+        Some(_) if replica.caught_up_ago.is_none_or(|ago| ago > LAGGING_AFTER) => {
             let since = replica.caught_up_ago;
             let since = since.map_or_else(String::new, |ago| format!(" for {}", span(ago)));
             problems.push(format!("has been lagging behind the metadata log{since}"));
@@ -339,7 +342,7 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
     problems
 }
 
-fn ailing(overview: &Overview) -> Vec<Ailing> {
+fn unhealthy_partitions(overview: &Overview) -> Vec<PartitionProblem> {
     let mut found = Vec::new();
     for (topic, known) in &overview.topics {
         for (id, partition) in &known.partitions {
@@ -347,7 +350,7 @@ fn ailing(overview: &Overview) -> Vec<Ailing> {
             let is_settled = |node: &&NodeId| !partition.adding.contains(node);
             let leader = partition.leader.and_then(|id| overview.nodes.get(&id));
             let is_unusable = leader.is_some_and(|leader| {
-                leader.is_offline(topic, *id) || overview.unnoticed(leader).is_some()
+                leader.is_offline(topic, *id) || overview.undetected_failure(leader).is_some()
             });
             let state = if partition.leader.is_none() || is_unusable {
                 State::Offline
@@ -355,14 +358,17 @@ fn ailing(overview: &Overview) -> Vec<Ailing> {
                 State::ReadOnly
             } else if partition.min_isr.is_some_and(|min| in_sync < min) {
                 State::UnderMinIsr
-            } else if overview.awaited_by(topic, *id, partition).is_some() {
+            } else if overview
+                .stalled_on_followers(topic, *id, partition)
+                .is_some()
+            {
                 State::Stalled
             } else if in_sync < partition.replicas.iter().filter(is_settled).count() {
                 State::UnderReplicated
             } else {
                 continue;
             };
-            found.push(Ailing {
+            found.push(PartitionProblem {
                 state,
                 topic: topic.clone(),
                 partition: *id,
@@ -373,7 +379,7 @@ fn ailing(overview: &Overview) -> Vec<Ailing> {
         }
     }
     // User topics come before internal ones. The sort is stable, so topics otherwise stay ordered by name.
-    found.sort_by_key(|ailing| (ailing.state, ailing.topic.starts_with("__")));
+    found.sort_by_key(|unhealthy| (unhealthy.state, unhealthy.topic.starts_with("__")));
     found
 }
 
@@ -393,10 +399,11 @@ fn missing(
     let is_led = partition.leader.is_some();
     let needs_full = needs_full_replica(partition, overview);
     let stalled = overview
-        .awaited_by(topic, id, partition)
+        .stalled_on_followers(topic, id, partition)
         .filter(|_| partition.min_isr <= Some(partition.isr.len()));
     // If the leader is waiting for all of several followers, the leader itself is the likelier cause.
-    let lone = stalled.filter(|nodes| nodes.len() == 1 || nodes.len() + 1 < partition.isr.len());
+    let blamed_followers =
+        stalled.filter(|nodes| nodes.len() == 1 || nodes.len() + 1 < partition.isr.len());
     let is_leader_stuck =
         stalled.is_some_and(|nodes| nodes.is_empty() || nodes.len() + 1 >= partition.isr.len());
     let registered = |id| {
@@ -406,16 +413,17 @@ fn missing(
     let replicas = partition.replicas.iter();
     let missing = replicas.filter_map(|replica| {
         let in_sync = partition.isr.contains(replica);
-        let needs_room = is_led && (partition.leader == Some(*replica) || !in_sync || needs_full);
+        let needs_disk_space =
+            is_led && (partition.leader == Some(*replica) || !in_sync || needs_full);
         let Some((node, known)) = registered(replica) else {
             return Some((*replica, "is not there"));
         };
-        let why = match overview.unnoticed(node) {
+        let why = match overview.undetected_failure(node) {
             _ if known.fenced => "is fenced",
             Some(why) => why,
             None if node.is_offline(topic, id) => "cannot use its log",
-            None if node.is_full() && needs_room => "has a full disk",
-            None if lone.is_some_and(|nodes| nodes.contains(replica)) => {
+            None if node.is_full() && needs_disk_space => "has a full disk",
+            None if blamed_followers.is_some_and(|nodes| nodes.contains(replica)) => {
                 "has not confirmed the leader's records"
             }
             None if is_leader_stuck && partition.leader == Some(*replica) => {
@@ -434,7 +442,7 @@ fn missing(
             None if in_sync && is_led => return None,
             None if partition.adding.contains(replica) => "is being added",
             None if is_led => "lags behind",
-            None if awaited(partition).contains(replica) => "is about to lead",
+            None if leader_candidates(partition).contains(replica) => "is about to lead",
             None => "may lack records",
         };
         Some((*replica, why))
@@ -443,7 +451,7 @@ fn missing(
 }
 
 /// The replicas that can lead an offline partition: the ISR and ELR, or else the last known ELR.
-fn awaited(partition: &ReplicatedPartition) -> Vec<NodeId> {
+fn leader_candidates(partition: &ReplicatedPartition) -> Vec<NodeId> {
     let whole = [&partition.isr[..], &partition.elr[..]].concat();
     match whole.is_empty() {
         true => partition.last_known_elr.clone(),
@@ -467,18 +475,19 @@ fn command(
         let registered = node.registered.as_ref()?;
         (!registered.fenced).then_some(registered.addr.as_str())
     };
-    let mut awaited = awaited(partition).into_iter();
-    let is_stuck = partition.leader.is_none() && !awaited.any(|node| address(&node).is_some());
-    let there = partition.replicas.iter().find_map(address)?;
+    let mut leader_candidates = leader_candidates(partition).into_iter();
+    let is_stuck =
+        partition.leader.is_none() && !leader_candidates.any(|node| address(&node).is_some());
+    let bootstrap = partition.replicas.iter().find_map(address)?;
     (is_stuck && overview.quorum.is_ok()).then(|| {
         format!(
-            "chronik cluster elect-leaders --unclean --topic {topic} --partition {id} --bootstrap {}", shell_word(there)
+            "chronik cluster elect-leaders --unclean --topic {topic} --partition {id} --bootstrap {}", shell_word(bootstrap)
         )
     })
 }
 
 /// Names the nodes that started with an empty data directory while there is no quorum to admit them.
-fn emptied(overview: &Overview) -> Option<String> {
+fn empty_nodes_problem(overview: &Overview) -> Option<String> {
     let nodes = overview.nodes.iter().filter(|(_, node)| node.is_empty());
     let nodes: Vec<_> = nodes.map(|(id, _)| format!("node {id}")).collect();
     let what_helps = match nodes.len() * 2 > overview.nodes.len() {
@@ -573,7 +582,7 @@ fn clocks(overview: &Overview) -> Vec<String> {
     let remark = |id: &NodeId| {
         let (ahead, error) = overview.clock_of(*id)?;
         let off = u64::try_from(ahead.abs() - error).ok()?;
-        (ahead.abs() - error > CLOCK_MS).then(|| {
+        (ahead.abs() - error > CLOCK_SKEW_MS_MAX).then(|| {
             let direction = if ahead > 0 { "ahead of" } else { "behind" };
             let off = span(Duration::from_millis(off));
             format!("the clock of node {id} is {off} {direction} that of node {reference}")
@@ -644,10 +653,10 @@ impl Node {
 impl Overview {
     /// A failure of this node that the metadata does not show: without a controller, no broker is fenced and no new
     /// leader is elected.
-    fn unnoticed(&self, node: &Node) -> Option<&'static str> {
+    fn undetected_failure(&self, node: &Node) -> Option<&'static str> {
         match &self.quorum {
             Ok(_) => None,
-            Err(_) if node.elsewhere.is_some() => Some("is in another cluster"),
+            Err(_) if node.foreign_cluster_id.is_some() => Some("is in another cluster"),
             Err(_) if node.is_silent() => Some("does not answer"),
             Err(_) if node.is_empty() => Some("has an empty directory"),
             Err(_) => None,
@@ -655,7 +664,7 @@ impl Overview {
     }
 
     /// The followers that a partition waits for, if its leader reports that its writes do not commit.
-    fn awaited_by(
+    fn stalled_on_followers(
         &self,
         topic: &str,
         id: PartitionId,
@@ -674,7 +683,7 @@ impl Overview {
         let id = replica.node;
         let registered = self.nodes.get(&id).and_then(|n| n.registered.as_ref());
         let is_silent = match replica.heard_ago {
-            Some(ago) => ago > SILENT,
+            Some(ago) => ago > UNRESPONSIVE_AFTER,
             None => !self.has_heard_a_leader(id),
         };
         let is_leader = self.quorum.as_ref().is_ok_and(|quorum| quorum.leader == id);
@@ -692,7 +701,7 @@ impl Overview {
     /// Whether a node itself reports recent contact with a leader of the metadata log.
     fn has_heard_a_leader(&self, id: NodeId) -> bool {
         let ago = self.image_of(id).and_then(|image| image.contact_ago);
-        ago.is_some_and(|ago| ago <= SILENT)
+        ago.is_some_and(|ago| ago <= UNRESPONSIVE_AFTER)
     }
 
     /// The node whose clock the others are compared with, and how far that clock is ahead of this machine's.

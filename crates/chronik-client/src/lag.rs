@@ -130,8 +130,10 @@ pub fn set_bounds(partitions: &mut [Progress<'_>], bounds: &BTreeMap<NamedPartit
 pub fn total(partitions: &[Progress<'_>]) -> Option<i64> {
     let mut existing = partitions
         .iter()
-        .filter(|one| one.bounds.is_some() && !one.is_unstarted());
-    existing.try_fold(0_i64, |sum, one| Some(sum.saturating_add(one.unread()?)))
+        .filter(|progress| progress.bounds.is_some() && !progress.is_unstarted());
+    existing.try_fold(0_i64, |sum, progress| {
+        Some(sum.saturating_add(progress.unread()?))
+    })
 }
 
 #[cfg(test)]

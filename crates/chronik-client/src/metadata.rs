@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_replaces_the_topics_it_mentions_and_no_others() {
+    fn a_response_replaces_only_the_topics_that_it_mentions() {
         let mut cluster = Cluster::default();
         let response = |topics| MetadataResponse {
             topics,

@@ -230,12 +230,12 @@ pub struct Producer {
     core: Arc<Core>,
     buffer: Arc<Semaphore>,
     lanes: Mutex<BTreeMap<(String, PartitionId), mpsc::UnboundedSender<Queued>>>,
-    topics: Mutex<BTreeMap<String, Known>>,
+    topics: Mutex<BTreeMap<String, TopicPartitioning>>,
 }
 
 /// The per-topic state for choosing a partition.
 #[derive(Debug)]
-struct Known {
+struct TopicPartitioning {
     count: i32,
     rotation: Rotation,
 }
@@ -373,10 +373,12 @@ impl Producer {
     fn remember(&self, topic: &str, known: &Topic) {
         let count = i32::try_from(known.partitions.len()).unwrap_or(i32::MAX);
         let mut topics = self.topics.lock();
-        topics.entry(topic.to_owned()).or_insert_with(|| Known {
-            count,
-            rotation: Rotation::default(),
-        });
+        topics
+            .entry(topic.to_owned())
+            .or_insert_with(|| TopicPartitioning {
+                count,
+                rotation: Rotation::default(),
+            });
     }
 
     fn choose_known(

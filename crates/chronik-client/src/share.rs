@@ -26,7 +26,7 @@ use chronik_types::{PartitionId, Uuid};
 use self::acquired::Acquired;
 use self::heartbeat::Heartbeat;
 pub(crate) use self::heartbeat::new_member_id;
-use self::session::{Flight, Session};
+use self::session::{InFlightRequest, Session};
 use crate::backoff::Retry;
 use crate::{Client, ClientError, FetchedRecord};
 
@@ -60,7 +60,7 @@ pub struct ShareConsumer {
     /// The sessions without a request in flight, by the leader's address.
     idle: BTreeMap<String, Session>,
     /// The requests in flight, the oldest first, so that a fast leader cannot starve a slow one.
-    flights: VecDeque<Flight>,
+    flights: VecDeque<InFlightRequest>,
     /// The leader whose records the last poll returned.
     polled: Option<String>,
     /// Selects the next leader for [`Acquire::AtMost`].
@@ -115,9 +115,9 @@ impl ShareConsumer {
             self.polled = None;
             self.retry.reset();
             loop {
-                let launched = self.launch(acquire).await;
-                let is_healthy = launched.is_ok();
-                if let Err(error) = launched {
+                let sent = self.send_requests(acquire).await;
+                let is_healthy = sent.is_ok();
+                if let Err(error) = sent {
                     self.back_off(error).await?;
                 }
                 if self.flights.is_empty() {
@@ -210,7 +210,7 @@ impl ShareConsumer {
     }
 
     /// Sends the next request of every idle session. A failure does not delay the other leaders.
-    async fn launch(&mut self, acquire: Acquire) -> Result<(), ClientError> {
+    async fn send_requests(&mut self, acquire: Acquire) -> Result<(), ClientError> {
         let mut outcome = Ok(());
         let mut wanted = BTreeMap::<String, BTreeSet<Key>>::new();
         for (key, name) in self.heartbeat.assignment()?.iter() {
@@ -240,7 +240,8 @@ impl ShareConsumer {
             leaders.rotate_left(self.turn);
         }
         for (leader, keys) in leaders {
-            let is_busy = |flight: &Flight| !is_parallel || flight.session.leader() == leader;
+            let is_busy =
+                |flight: &InFlightRequest| !is_parallel || flight.session.leader() == leader;
             if self.flights.iter().any(is_busy) {
                 continue;
             }

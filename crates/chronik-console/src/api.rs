@@ -243,9 +243,12 @@ impl Api {
             (Action::Read(handler) | Action::Change(handler), _) => handler,
         };
         // The body is read under the per-user permit only, so that a slow upload delays only its own user.
-        let _user_turn = self.limits.user_turn(user.principal(), client.ip()).await?;
+        let _user_permit = self
+            .limits
+            .acquire_user_permit(user.principal(), client.ip())
+            .await?;
         let body = read_body(body, body_bytes_max).await?;
-        let _turn = self.limits.turn().await?;
+        let _permit = self.limits.acquire_permit().await?;
         let handled = async {
             let call = Call {
                 cluster: Cluster::connect(Arc::clone(&user)).await?,
@@ -259,9 +262,9 @@ impl Api {
             };
             handler(&call).await
         };
-        let late = "the cluster did not respond in time; a change may still take effect";
+        let timeout_message = "the cluster did not respond in time; a change may still take effect";
         let outcome = timeout(STEP_TIMEOUT, Box::pin(handled)).await;
-        let value = outcome.map_err(|_| ApiError::unavailable(late))??;
+        let value = outcome.map_err(|_| ApiError::unavailable(timeout_message))??;
         response::large_json(head, value, &self.limits).await
     }
 }

@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     /// Sends a request to the node that serves the console.
-    pub(crate) async fn ask_here<R: Request + 'static>(
+    pub(crate) async fn send_to_console_node<R: Request + 'static>(
         &self,
         request: R,
         version: i16,
@@ -79,7 +79,7 @@ impl Cluster {
             include_cluster_authorized_operations: true,
             ..Default::default()
         };
-        let response = self.ask_here(request, 1).await?;
+        let response = self.send_to_console_node(request, 1).await?;
         Ok(operation_names(response.cluster_authorized_operations))
     }
 
@@ -101,7 +101,11 @@ impl Cluster {
             include_topic_authorized_operations: true,
             ..Default::default()
         };
-        let topics = self.ask_here(request, 12).await?.topics.into_iter();
+        let topics = self
+            .send_to_console_node(request, 12)
+            .await?
+            .topics
+            .into_iter();
         let operations = topics.filter_map(|topic| {
             let operations = operation_names(topic.topic_authorized_operations);
             Some((topic.name?.to_string(), operations))

@@ -15,9 +15,9 @@ use tokio::time::timeout;
 
 use crate::error::ApiError;
 
-const TURNS_MAX: usize = 8;
-const TURNS_PER_USER_MAX: usize = 4;
-const TURN_TIMEOUT: Duration = Duration::from_secs(9);
+const PERMITS_MAX: usize = 8;
+const PERMITS_PER_USER_MAX: usize = 4;
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(9);
 const RESPONSES_BYTES_MAX: u32 = 128 << 20;
 /// Smaller responses are not counted, because the listener's connection limit already bounds their total size.
 const COUNTED_BYTES_MIN: usize = 256 << 10;
@@ -27,8 +27,8 @@ type UserKey = (String, Option<IpAddr>);
 
 /// The permits and the response memory of the API.
 pub(crate) struct Limits {
-    turns: Arc<Semaphore>,
-    user_turns: Mutex<BTreeMap<UserKey, Weak<Semaphore>>>,
+    permits: Arc<Semaphore>,
+    user_permits: Mutex<BTreeMap<UserKey, Weak<Semaphore>>>,
     response_bytes: Arc<Semaphore>,
 }
 
@@ -47,38 +47,42 @@ impl AsRef<[u8]> for Counted {
 impl Limits {
     pub(crate) fn new() -> Self {
         Self {
-            turns: Arc::new(Semaphore::new(TURNS_MAX)),
-            user_turns: Mutex::default(),
+            permits: Arc::new(Semaphore::new(PERMITS_MAX)),
+            user_permits: Mutex::default(),
             response_bytes: Arc::new(Semaphore::new(RESPONSES_BYTES_MAX as usize)),
         }
     }
 
     /// Waits for one of the global permits. The caller must already hold a permit of its user.
-    pub(crate) async fn turn(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        acquire(Arc::clone(&self.turns), "the console has too many requests").await
+    pub(crate) async fn acquire_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        acquire(
+            Arc::clone(&self.permits),
+            "the console has too many requests",
+        )
+        .await
     }
 
     /// Waits for one of a user's permits.
-    pub(crate) async fn user_turn(
+    pub(crate) async fn acquire_user_permit(
         &self,
         principal: &Principal,
         address: IpAddr,
     ) -> Result<OwnedSemaphorePermit, ApiError> {
-        let turns = self.turns_of(principal, address);
-        acquire(turns, "this user has too many console requests").await
+        let permits = self.permits_of(principal, address);
+        acquire(permits, "this user has too many console requests").await
     }
 
-    fn turns_of(&self, principal: &Principal, address: IpAddr) -> Arc<Semaphore> {
+    fn permits_of(&self, principal: &Principal, address: IpAddr) -> Arc<Semaphore> {
         let address = (*principal == Principal::anonymous()).then_some(address);
-        let mut users = self.user_turns.lock();
-        users.retain(|_, turns| turns.strong_count() > 0);
+        let mut users = self.user_permits.lock();
+        users.retain(|_, permits| permits.strong_count() > 0);
         let entry = users
             .entry((principal.as_str().to_owned(), address))
             .or_default();
-        let turns = entry.upgrade();
-        let turns = turns.unwrap_or_else(|| Arc::new(Semaphore::new(TURNS_PER_USER_MAX)));
-        *entry = Arc::downgrade(&turns);
-        turns
+        let permits = entry.upgrade();
+        let permits = permits.unwrap_or_else(|| Arc::new(Semaphore::new(PERMITS_PER_USER_MAX)));
+        *entry = Arc::downgrade(&permits);
+        permits
     }
 
     /// Charges a response body to the response memory until the returned bytes are dropped.
@@ -100,8 +104,8 @@ impl Limits {
     }
 }
 
-async fn acquire(turns: Arc<Semaphore>, refusal: &str) -> Result<OwnedSemaphorePermit, ApiError> {
-    match timeout(TURN_TIMEOUT, turns.acquire_owned()).await {
+async fn acquire(permits: Arc<Semaphore>, refusal: &str) -> Result<OwnedSemaphorePermit, ApiError> {
+    match timeout(PERMIT_TIMEOUT, permits.acquire_owned()).await {
         Ok(Ok(permit)) => Ok(permit),
         Ok(Err(_)) | Err(_) => Err(ApiError::unavailable(refusal)),
     }
@@ -112,20 +116,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_has_half_of_the_turns_and_is_forgotten_when_idle() {
+    fn a_user_gets_half_of_the_permits_and_its_entry_is_removed_when_idle() {
         let limits = Limits::new();
         let take = |principal: &Principal, host: u8| {
-            let turns = limits.turns_of(principal, [10, 0, 0, host].into());
-            turns.try_acquire_owned().ok()
+            let permits = limits.permits_of(principal, [10, 0, 0, host].into());
+            permits.try_acquire_owned().ok()
         };
         let (alice, anonymous) = (Principal::user("alice"), Principal::anonymous());
         let named: Vec<_> = (0..8).filter_map(|host| take(&alice, host)).collect();
         let unnamed: Vec<_> = (0..8).filter_map(|_| take(&anonymous, 1)).collect();
-        assert_eq!((named.len(), unnamed.len()), (TURNS_MAX / 2, TURNS_MAX / 2));
+        assert_eq!(
+            (named.len(), unnamed.len()),
+            (PERMITS_MAX / 2, PERMITS_MAX / 2)
+        );
         assert!(take(&anonymous, 2).is_some());
         drop((named, unnamed));
         assert!(take(&alice, 1).is_some());
-        assert_eq!(limits.user_turns.lock().len(), 1);
+        assert_eq!(limits.user_permits.lock().len(), 1);
     }
 
     #[test]

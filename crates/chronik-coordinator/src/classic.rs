@@ -163,7 +163,9 @@ impl ClassicGroup {
 
     /// Whether the topics that its members subscribe to are known and not about to change.
     pub(crate) fn has_known_subscriptions(&self) -> bool {
-        self.state == ClassicState::Stable && self.is_of_consumers() && self.subscribed.is_some()
+        self.state == ClassicState::Stable
+            && self.has_consumer_protocol_type()
+            && self.subscribed.is_some()
     }
 
     /// The memory used by the group's members and pending member ids, in bytes.
@@ -365,8 +367,8 @@ impl ClassicGroup {
     fn drop_member(&mut self, shared: &mut Shared, id: &str) -> Option<Member> {
         let member = self.take(shared, id)?;
         let unknown = ErrorCode::UnknownMemberId;
-        answer_join(shared, member.join, join_error(unknown, None));
-        answer_sync(shared, member.sync, sync_error(unknown), After::Now);
+        respond_to_join(shared, member.join, join_error(unknown, None));
+        respond_to_sync(shared, member.sync, sync_error(unknown), After::Now);
         Some(member)
     }
 
@@ -417,8 +419,8 @@ impl ClassicGroup {
         self.joining = 0;
         for member in self.members.values_mut() {
             let reply = join_error(error, Some(&member.id));
-            answer_join(shared, member.join.take(), reply);
-            answer_sync(shared, member.sync.take(), sync_error(error), After::Now);
+            respond_to_join(shared, member.join.take(), reply);
+            respond_to_sync(shared, member.sync.take(), sync_error(error), After::Now);
         }
     }
 
@@ -448,10 +450,10 @@ impl ClassicGroup {
     /// Whether consumers of the group are subscribed to the topic.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         let topics = self.subscribed.as_ref();
-        self.is_of_consumers() && topics.is_some_and(|topics| topics.contains(topic))
+        self.has_consumer_protocol_type() && topics.is_some_and(|topics| topics.contains(topic))
     }
 
-    pub(crate) fn is_of_consumers(&self) -> bool {
+    pub(crate) fn has_consumer_protocol_type(&self) -> bool {
         self.protocol_type.as_ref().is_some_and(|t| *t == *CONSUMER)
     }
 
@@ -506,13 +508,13 @@ pub(crate) fn sync_error(error: ErrorCode) -> SyncGroupResponse {
     }
 }
 
-fn answer_join(shared: &mut Shared, parked: Option<Parked>, reply: JoinGroupResponse) {
+fn respond_to_join(shared: &mut Shared, parked: Option<Parked>, reply: JoinGroupResponse) {
     if let Some(ticket) = parked.and_then(|parked| parked.ticket) {
         shared.answer(ticket, Reply::JoinGroup(reply), After::Now);
     }
 }
 
-fn answer_sync(
+fn respond_to_sync(
     shared: &mut Shared,
     parked: Option<Parked>,
     reply: SyncGroupResponse,

@@ -57,10 +57,10 @@ pub use group::settings::Settings;
 pub use group::share_state::{
     ShareOffset, ShareOperation, ShareOwner, ShareResult, ShareSnapshot, StoredRange, StoredState,
 };
-pub use group::view::{GroupReading, GroupState, GroupView, MemberView};
+pub use group::view::{GroupState, GroupSubscriptionView, GroupView, MemberView};
 pub use memory::CoordinatorMemory;
 pub use placement::partition_of;
-pub use shard::{Facts, FollowUp, GroupShard, Request};
+pub use shard::{FollowUp, GroupShard, Request, ShardCounts};
 pub use share::{
     Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, DeadLetterCause, Delivery,
     DeliverySettings, ReleaseBackoff,

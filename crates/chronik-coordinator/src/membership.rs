@@ -178,7 +178,9 @@ impl<T: GroupType> Membership<T> {
 
     pub(crate) fn tombstones(&self) -> Vec<Result<Record, EncodeError>> {
         let tombstones = self.state.tombstones().into_iter();
-        tombstones.map(|it| (self.format)(&self.id, &it)).collect()
+        tombstones
+            .map(|change| (self.format)(&self.id, &change))
+            .collect()
     }
 
     /// Restarts every member's session timer, after a load or a conversion.

@@ -44,7 +44,7 @@ impl CoordinatorMemory {
 
     /// Like [`Self::fits`], but for existing members, whose limit is twice the budget. A node that has taken over
     /// another node's groups may exceed its budget, and those groups must still be able to rebalance (I12).
-    fn fits_known(&self, bytes: usize) -> bool {
+    fn fits_for_existing(&self, bytes: usize) -> bool {
         self.used().saturating_add(bytes) <= self.max.saturating_mul(2)
     }
 }
@@ -61,13 +61,16 @@ impl Eq for CoordinatorMemory {}
 /// One shard's share of the memory in use. It is released on drop.
 #[derive(Debug)]
 pub(crate) struct Charge {
-    room: Arc<CoordinatorMemory>,
+    memory_budget: Arc<CoordinatorMemory>,
     bytes: usize,
 }
 
 impl Charge {
-    pub(crate) fn new(room: Arc<CoordinatorMemory>) -> Self {
-        Self { room, bytes: 0 }
+    pub(crate) fn new(memory_budget: Arc<CoordinatorMemory>) -> Self {
+        Self {
+            memory_budget,
+            bytes: 0,
+        }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -75,27 +78,33 @@ impl Charge {
     }
 
     pub(crate) fn fits(&self, bytes: usize) -> bool {
-        self.room.fits(bytes)
+        self.memory_budget.fits(bytes)
     }
 
-    pub(crate) fn fits_known(&self, bytes: usize) -> bool {
-        self.room.fits_known(bytes)
+    pub(crate) fn fits_for_existing(&self, bytes: usize) -> bool {
+        self.memory_budget.fits_for_existing(bytes)
     }
 
     /// Changes the charge for one item from `before` to `after` bytes.
     pub(crate) fn change(&mut self, before: usize, after: usize) {
         if after >= before {
             self.bytes += after - before;
-            self.room.used.fetch_add(after - before, Ordering::Relaxed);
+            self.memory_budget
+                .used
+                .fetch_add(after - before, Ordering::Relaxed);
         } else {
             self.bytes -= before - after;
-            self.room.used.fetch_sub(before - after, Ordering::Relaxed);
+            self.memory_budget
+                .used
+                .fetch_sub(before - after, Ordering::Relaxed);
         }
     }
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.room.used.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.memory_budget
+            .used
+            .fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_where_kafka_looks_for_it() {
+    fn a_group_maps_to_the_same_partition_as_in_kafka() {
         assert_eq!(java_hash("hello"), 99_162_322);
         assert_eq!(java_hash("polygenelubricants"), i32::MIN);
         assert_eq!(java_hash("\u{1f600}"), 0xd83d * 31 + 0xde00);

@@ -36,7 +36,7 @@ use crate::group::pending_offsets::OffsetKey;
 use crate::group::reply::Reply;
 use crate::group::settings::Settings;
 use crate::group::shared::Shared;
-use crate::group::view::GroupReading;
+use crate::group::view::GroupSubscriptionView;
 use crate::group::view::{GroupState, GroupView};
 
 mod admin;
@@ -53,7 +53,7 @@ mod transactions;
 
 /// A shard's counts, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Facts {
+pub struct ShardCounts {
     /// Groups in `Empty`.
     pub empty: usize,
     /// Groups in `PreparingRebalance`.
@@ -385,7 +385,7 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn may_stay_warm(&self) -> bool {
-        self.shared.settings.room.is_half_free()
+        self.shared.settings.memory_budget.is_half_free()
     }
 
     fn unload(mut self) -> Vec<Answer<Reply>> {
@@ -407,12 +407,12 @@ impl GroupShard {
     }
 
     /// Counts for metrics. Reads every group.
-    pub fn facts(&self) -> Facts {
-        let mut facts = Facts {
+    pub fn facts(&self) -> ShardCounts {
+        let mut facts = ShardCounts {
             offsets: self.offsets,
             pending_offsets: self.shared.pending_offsets.len(),
             held_bytes: self.shared.held_bytes,
-            ..Facts::default()
+            ..ShardCounts::default()
         };
         for group in self.groups.values() {
             match group.protocol() {
@@ -472,7 +472,7 @@ impl GroupShard {
     }
 
     /// Like [`Self::group`], but also returns the group's subscribed topics and expiry time.
-    pub fn reading(&self, id: &str, offsets_max: usize) -> Option<GroupReading> {
+    pub fn reading(&self, id: &str, offsets_max: usize) -> Option<GroupSubscriptionView> {
         Some(self.groups.get(id)?.reading(&self.shared, offsets_max))
     }
 

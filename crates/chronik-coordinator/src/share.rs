@@ -129,7 +129,7 @@ impl ShareGroup {
         partition: Partition,
         operation: ShareOperation,
     ) -> ShareResult {
-        let stored = self.states.get(&partition).map(|it| &it.snapshot);
+        let stored = self.states.get(&partition).map(|state| &state.snapshot);
         let is_fencing = !BrokenVariant::ShareLeaderNotFenced.is_active();
         match (operation, stored) {
             (ShareOperation::Load { leader_epoch, .. }, Some(stored)) => {
@@ -163,7 +163,7 @@ impl ShareGroup {
                 let is_added = initial.is_some_and(|count| partition.index >= count);
                 let loaded =
                     ShareSnapshot::at(owner, if is_added { Offset::new(0) } else { start });
-                if !shared.charge.fits_known(256) {
+                if !shared.charge.fits_for_existing(256) {
                     return Err(ErrorCode::GroupMaxSizeReached);
                 }
                 self.store(shared, now, partition, loaded.clone());
@@ -184,9 +184,12 @@ impl ShareGroup {
 
     /// Collects the record that makes `start` the next offset to deliver.
     pub(crate) fn reset(&self, shared: &mut Shared, now: Now, partition: Partition, start: Offset) {
-        let stored = self.states.get(&partition).map(|it| it.snapshot.owner);
+        let stored = self
+            .states
+            .get(&partition)
+            .map(|state| state.snapshot.owner);
         // The leader epoch stays, so that a replaced leader cannot become the owner.
-        let owner = stored.map(|it| it.successor(it.leader_epoch));
+        let owner = stored.map(|previous| previous.successor(previous.leader_epoch));
         let owner = owner.unwrap_or_else(|| ShareOwner::first(now.wall));
         self.store(shared, now, partition, ShareSnapshot::at(owner, start));
     }
@@ -195,7 +198,7 @@ impl ShareGroup {
     pub(crate) fn delete(&self, shared: &mut Shared, topics: &[TopicId]) -> Vec<ShareOffset> {
         let deleted = self
             .stored_offsets()
-            .filter(|it| topics.binary_search(&it.topic).is_ok());
+            .filter(|offset| topics.binary_search(&offset.topic).is_ok());
         let deleted: Vec<ShareOffset> = deleted.collect();
         for offset in &deleted {
             let (topic, index) = (offset.topic, offset.partition.get());
@@ -206,7 +209,7 @@ impl ShareGroup {
 
     fn store(&self, shared: &mut Shared, now: Now, partition: Partition, snapshot: ShareSnapshot) {
         let own = self.states.get(&partition);
-        let known = own.and_then(|it| it.initial_partitions);
+        let known = own.and_then(|state| state.initial_partitions);
         let known = known.or_else(|| self.initial_partitions(shared, partition.topic));
         // The partition leader may have newer metadata, with more partitions than this node knows of.
         let current =
@@ -226,7 +229,7 @@ impl ShareGroup {
         let at = |index| Partition { topic, index };
         let mut states = self.states.range(at(0)..=at(i32::MAX));
         let (last, _) = states.clone().next_back()?;
-        let stored = states.find_map(|(_, it)| it.initial_partitions);
+        let stored = states.find_map(|(_, state)| state.initial_partitions);
         // States without a count were written before the feature level was enabled, so the group has had time to fetch
         // from every partition. The highest stored partition then gives the count.
         let has_level = shared.cluster.has_level(ChronikVersion::ShareState);
@@ -236,7 +239,7 @@ impl ShareGroup {
     /// Returns the stored start offsets, plus offset 0 for each added partition that no member has fetched from yet.
     pub(crate) fn offsets(&self, shared: &Shared) -> Vec<ShareOffset> {
         let mut offsets: Vec<_> = self.stored_offsets().collect();
-        let mut topics: Vec<_> = offsets.iter().map(|it| it.topic).collect();
+        let mut topics: Vec<_> = offsets.iter().map(|offset| offset.topic).collect();
         topics.dedup();
         for topic in topics {
             let initial = self.initial_partitions(shared, topic).unwrap_or(i32::MAX);
@@ -284,9 +287,9 @@ impl ShareGroup {
         let expired = self
             .states
             .keys()
-            .filter(|it| is_expired || is_deleted(it.topic));
+            .filter(|partition| is_expired || is_deleted(partition.topic));
         expired
-            .map(|it| record::write(&self.id, *it, None))
+            .map(|partition| record::write(&self.id, *partition, None))
             .collect()
     }
 }

@@ -49,9 +49,9 @@ pub(crate) struct Streams {
     /// The cached layout of the stored topology, with the metadata version that it was computed from.
     layout: Option<(u64, Arc<Layout>)>,
     /// The end of `streams.initial.rebalance.delay.ms`.
-    assigns_from: Instant,
+    initial_delay_end: Instant,
     /// The member that requested the application's shutdown. It is cleared once all members have stopped.
-    shutdown_by: Option<Str>,
+    shutdown_requested_by: Option<Str>,
 }
 
 #[derive(Debug, Default)]
@@ -85,7 +85,7 @@ impl GroupType for Streams {
     }
 
     fn is_ready(inputs: Option<Inputs>) -> bool {
-        inputs.is_some_and(|it| it.validated.is_some())
+        inputs.is_some_and(|inputs| inputs.validated.is_some())
     }
 
     fn weight(change: &Change) -> usize {
@@ -191,14 +191,15 @@ impl StreamsGroup {
             soft.reports.update(shared, id, beat);
         }
         if outcome.extra.is_first {
-            soft.assigns_from = now.instant + shared.cluster.streams_config(&self.id).initial_delay;
+            soft.initial_delay_end =
+                now.instant + shared.cluster.streams_config(&self.id).initial_delay;
         }
         if let Some(beat) = beat.filter(|beat| beat.requests_shutdown()) {
-            soft.shutdown_by
+            soft.shutdown_requested_by
                 .get_or_insert_with(|| beat.member().detached());
         }
         if (self.state.members.keys()).all(|id| self.state.is_stopped(id)) {
-            soft.shutdown_by = None;
+            soft.shutdown_requested_by = None;
         }
         Streams::schedule(self, shared, now);
         shared.schedule_retention_check(&self.id, now);

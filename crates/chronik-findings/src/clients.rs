@@ -140,12 +140,12 @@ pub fn combine(all: impl IntoIterator<Item = ClientUse>) -> Vec<ClientUse> {
         .filter(|client| client.connections > 0)
         .map(|client| client.identity.clone())
         .collect();
-    let mut departed = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut disconnected = BTreeMap::<_, BTreeSet<_>>::new();
     for client in all
         .iter()
         .filter(|client| !connected.contains(&client.identity))
     {
-        departed
+        disconnected
             .entry(generic(&client.identity))
             .or_default()
             .insert(client.identity.client_id.clone());
@@ -153,7 +153,7 @@ pub fn combine(all: impl IntoIterator<Item = ClientUse>) -> Vec<ClientUse> {
     let mut combined = BTreeMap::new();
     for mut client in all {
         let generic = generic(&client.identity);
-        if !connected.contains(&client.identity) && departed[&generic].len() > SIMILAR_MAX {
+        if !connected.contains(&client.identity) && disconnected[&generic].len() > SIMILAR_MAX {
             client.identity = generic;
         }
         if let Some(known) = combined.remove(&client.identity) {

@@ -81,7 +81,7 @@ codes! {
             "A certificate in the key store of a listener has expired.",
             "replace the key store's file, which needs no restart";
         CERTIFICATE_EXPIRING = "certificate_expiring", Warning, Some(0),
-            "Such a certificate expires within 14 days. If it is valid for less than five days, within a fifth of that time.",
+            "A certificate in the key store of a listener expires within 14 days. If it is valid for less than five days, within a fifth of that time.",
             "replace the key store's file, which needs no restart";
         DISK_FILLING = "disk_filling", Warning, Some(2),
             "A disk will be full within 36 hours, in spite of retention. It is a note until the growth has lasted for a twelfth of the time that is left.",
@@ -167,7 +167,7 @@ codes! {
             "The offsets of a group without members expire within a day, or a quarter of `offsets.retention.minutes` if that is less. It is a note if the group has read everything.",
             "start the consumers, or delete the group";
         OFFSETS_EXPIRED = "offsets_expired", Warning, Some(0),
-            "They expired in the last hour.",
+            "The offsets of a group expired in the last hour.",
             "set the offsets before the consumers start";
         DEAD_LETTERS_DROPPED = "dead_letters_dropped", Problem, Some(0),
             "A share group drops its dead letters.",
@@ -270,7 +270,7 @@ or for up to an hour if it keeps returning.
     #[test]
     fn the_reference_is_current() {
         let mut page = HEAD.to_owned();
-        for codes in ALL.chunk_by(|one, other| one.section == other.section) {
+        for codes in ALL.chunk_by(|code, other| code.section == other.section) {
             page += &format!(
                 "\n## {}\n\n| Code | Severity | Alert | Meaning | Remedy |\n|---|---|---|---|---|\n",
                 codes[0].section

@@ -11,11 +11,11 @@ use crate::{Finding, Now, Subject, code};
 pub const HORIZON_MS: i64 = 36 * 3_600_000;
 /// Growth is assumed to continue for at most this multiple of the time that it has already lasted, so that a backfill
 /// raises no alarm.
-const TRUST: i64 = 12;
+const EXTRAPOLATION_FACTOR: i64 = 12;
 /// A topic's growth rate is the lower median of the rates in this many rounds.
 const SAMPLES: usize = 6;
 /// The length of a period, in rounds.
-const PERIOD: i64 = 60;
+const PERIOD_ROUNDS: i64 = 60;
 
 /// The replicas of one topic on the disk.
 #[derive(Clone, Copy, Debug, Default)]
@@ -105,9 +105,9 @@ impl Forecast {
         // predict a full disk.
         let others_rate = self.topics[""].rate;
         self.others_since_ms = (others_rate > 0.0).then(|| self.others_since_ms.unwrap_or(now.ms));
-        let others_since = self
-            .others_since_ms
-            .filter(|since| others_rate * (now.since(*since) * TRUST) as f64 >= usable as f64);
+        let others_since = self.others_since_ms.filter(|since| {
+            others_rate * (now.since(*since) * EXTRAPOLATION_FACTOR) as f64 >= usable as f64
+        });
         let growing: Vec<_> = self
             .topics
             .iter()
@@ -125,7 +125,7 @@ impl Forecast {
         // A disk that is already full is reported by another finding.
         if usable == 0 || !is_full_after(HORIZON_MS) {
             self.filling_since_ms
-                .take_if(|_| !now.is_within(PERIOD, self.filling_ms));
+                .take_if(|_| !now.is_within(PERIOD_ROUNDS, self.filling_ms));
             return None;
         }
         self.filling_ms = now.ms;
@@ -136,7 +136,7 @@ impl Forecast {
         let since = *self
             .filling_since_ms
             .get_or_insert_with(|| now.ms - now.rounds(SAMPLES as i64 / 2));
-        let is_doubtful = others_since.is_none() && now.since(since) * TRUST < left;
+        let is_doubtful = others_since.is_none() && now.since(since) * EXTRAPOLATION_FACTOR < left;
         let (topic, growth) = growing
             .iter()
             .max_by_key(|(_, growth)| growth.after(left) as u64)?;
@@ -187,9 +187,9 @@ impl Forecast {
                 growth.rate = sorted[SAMPLES / 2 - 1].max(growth.periods[0].min(growth.periods[1]));
                 growth.added += usage.bytes.saturating_sub(before.bytes);
             }
-            if self.rounds % PERIOD == 0 {
+            if self.rounds % PERIOD_ROUNDS == 0 {
                 growth.periods = [
-                    std::mem::take(&mut growth.added) as f64 / now.rounds(PERIOD) as f64,
+                    std::mem::take(&mut growth.added) as f64 / now.rounds(PERIOD_ROUNDS) as f64,
                     growth.periods[0],
                 ];
             }

@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_one_kind_keeps_the_others_and_is_named() {
+    fn a_flood_of_one_kind_keeps_the_other_kinds_and_is_reported_as_incomplete() {
         let event = |kind: &str, at_ms| Event {
             kind: kind.to_owned(),
             at_ms,

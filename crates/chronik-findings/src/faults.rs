@@ -12,7 +12,7 @@ const ENTRIES_PER_KIND: usize = 200;
 /// Occurrences are counted in the current and the previous window, each of this many rounds.
 const WINDOW: i64 = 10;
 /// A fault that recurs within this many rounds continues the same finding.
-const REMEMBERED: i64 = 120;
+const REMEMBERED_ROUNDS: i64 = 120;
 const NAME_BYTES_MAX: usize = 1024;
 
 /// What a client did wrong.
@@ -168,7 +168,7 @@ impl Faults {
         for (fault, entries) in &mut self.0 {
             let (_, needed, lasts) = fault.rule();
             entries.retain(|_, entry| {
-                now.since(entry.last_ms).saturating_abs() < now.rounds(REMEMBERED)
+                now.since(entry.last_ms).saturating_abs() < now.rounds(REMEMBERED_ROUNDS)
             });
             let mut of_subjects = BTreeMap::<&Subject, u64>::new();
             for ((subject, _), entry) in entries
@@ -217,7 +217,7 @@ pub fn is_typo(new: &str, existing: &str) -> bool {
     let mut differing = new
         .split(SEPARATORS)
         .zip(existing.split(SEPARATORS))
-        .filter(|(one, other)| !one.eq_ignore_ascii_case(other));
+        .filter(|(word, other)| !word.eq_ignore_ascii_case(other));
     let Some((one, other)) = differing.next() else {
         return true;
     };
@@ -262,16 +262,16 @@ mod tests {
             (logged, found.len()),
             (ENTRIES_PER_KIND - 1, ENTRIES_PER_KIND + 1)
         );
-        assert!(
-            ["once", "0-twice"]
+        assert!(["once", "0-twice"].iter().all(|name| {
+            found
                 .iter()
-                .all(|name| found.iter().any(|it| it.subject.parts().1 == *name))
-        );
+                .any(|finding| finding.subject.parts().1 == *name)
+        }));
         assert_eq!(faults.findings(at(10)), []);
     }
 
     #[test]
-    fn a_producer_for_each_request_is_found_and_one_for_each_minute_is_not() {
+    fn a_new_producer_per_request_is_a_finding_but_one_per_minute_is_not() {
         for (per_minute, expected) in [(1, 0), (10, 1)] {
             let mut faults = Faults::default();
             for n in 0..200 {
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn typos_are_told_from_series() {
+    fn typos_are_distinguished_from_a_series_of_names() {
         for new in [
             "shop.ordres",
             "shop.order",

@@ -16,7 +16,7 @@ use self::track::Track;
 use crate::{Finding, Now, Subject};
 
 /// Lost records and expired offsets remain a finding for this many rounds.
-const AFTERMATH: i64 = 120;
+const LINGER_ROUNDS: i64 = 120;
 
 /// A group at one moment.
 #[derive(Clone, Debug, Default)]
@@ -59,7 +59,7 @@ pub struct PartitionSample {
     /// The assigned member, as an index into the group's members.
     pub member: Option<usize>,
     /// `None` if the leader did not respond.
-    pub log: Option<LogFacts>,
+    pub log: Option<LogInfo>,
 }
 
 /// A partition, and the first offset that a group has never read.
@@ -68,7 +68,7 @@ pub type Position = (i32, i64);
 /// The leader's information about a partition's log and about one position in it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LogFacts {
+pub struct LogInfo {
     pub start: i64,
     pub end: i64,
     /// The last stable offset.
@@ -139,12 +139,12 @@ pub struct Loss {
 
 /// The histories and the findings of groups.
 #[derive(Debug, Default)]
-pub struct Judge {
+pub struct GroupEvaluator {
     tracks: BTreeMap<String, Track>,
     expired: Vec<Finding>,
 }
 
-impl Judge {
+impl GroupEvaluator {
     /// The position to query the leader for: the first offset that the group has never read. After a reset to an
     /// earlier offset, this is beyond the committed offset, because the records in between were already read once.
     pub fn position(&self, group: &str, topic: &str, partition: &PartitionSample) -> Position {
@@ -175,7 +175,7 @@ impl Judge {
             .entry(sample.name.clone())
             .or_insert_with(|| Track::new(now, open(&subject)));
         track.update(now, sample);
-        track.findings = rules::judge(now, sample, track);
+        track.findings = rules::evaluate(now, sample, track);
         self.expired.retain(|finding| finding.subject != subject);
     }
 
@@ -190,7 +190,7 @@ impl Judge {
         self.expired.retain(|finding| {
             finding
                 .since_ms
-                .is_some_and(|since| now.is_within(AFTERMATH, since))
+                .is_some_and(|since| now.is_within(LINGER_ROUNDS, since))
         });
         crate::limit_per_code(&mut self.expired);
     }

@@ -19,9 +19,9 @@ use crate::{Finding, Severity, Subject, code, combine};
 
 /// A finding ends after it has been absent for this many rounds. During a shorter absence it may be moving to another
 /// node.
-const END_AFTER: u32 = 4;
+const END_AFTER_ROUNDS: u32 = 4;
 /// A closed entry is kept for this many rounds, so that it overrides the older versions that other nodes still hold.
-const CLOSED_KEPT: u64 = 120;
+const CLOSED_KEPT_ROUNDS: u64 = 120;
 const MUTES_MAX: usize = 1000;
 /// The maximum duration of a mute. A cancelled or shortened mute is kept for this long too, so that it overrides the
 /// older versions on other nodes.
@@ -88,7 +88,7 @@ pub struct Entry {
 
 impl Entry {
     fn delay(&self) -> Option<u32> {
-        code::by_name(&self.finding.code).map_or(Some(END_AFTER), |code| code.delay)
+        code::by_name(&self.finding.code).map_or(Some(END_AFTER_ROUNDS), |code| code.delay)
     }
 
     fn is_alert(&self) -> bool {
@@ -101,7 +101,7 @@ impl Entry {
     fn awaits_confirmation(&self, early: u32) -> bool {
         self.missed == 0
             && self.seen > 0
-            && self.seen + early > self.delay().unwrap_or(END_AFTER)
+            && self.seen + early > self.delay().unwrap_or(END_AFTER_ROUNDS)
             && self
                 .confirmed
                 .is_none_or(|known| self.finding.severity < known)
@@ -135,8 +135,10 @@ impl Ledger {
         was_checked: impl Fn(&Finding) -> bool,
     ) -> Changes {
         self.round += 1;
-        let has_sick_node = findings.iter().any(|it| {
-            it.is(code::NODE_DOWN) || it.is(code::NODE_UNHEALTHY) || it.is(code::NO_CONTROLLER)
+        let has_unhealthy_node = findings.iter().any(|finding| {
+            finding.is(code::NODE_DOWN)
+                || finding.is(code::NODE_UNHEALTHY)
+                || finding.is(code::NO_CONTROLLER)
         });
         let mut found: BTreeMap<_, _> = combine(findings)
             .into_iter()
@@ -149,11 +151,11 @@ impl Ledger {
             // An alert ends when its severity drops to a note.
             match found
                 .remove(&entry.finding.key())
-                .filter(|it| it.severity < Severity::Note || !entry.is_alert())
+                .filter(|finding| finding.severity < Severity::Note || !entry.is_alert())
             {
                 Some(finding) => {
                     let is_consequence =
-                        has_sick_node && finding.is(code::PARTITIONS_UNDER_REPLICATED);
+                        has_unhealthy_node && finding.is(code::PARTITIONS_UNDER_REPLICATED);
                     let lasted = if finding.severity < entry.finding.severity {
                         1
                     } else {
@@ -172,7 +174,7 @@ impl Ledger {
                     // A miss decrements `seen` instead of resetting it, so that a fault that appears in most rounds is
                     // eventually confirmed.
                     (entry.seen, entry.missed) = (entry.seen.saturating_sub(1), entry.missed + 1);
-                    if entry.missed >= END_AFTER {
+                    if entry.missed >= END_AFTER_ROUNDS {
                         entry.ended_ms = Some(now_ms);
                         changes
                             .ended
@@ -238,7 +240,7 @@ impl Ledger {
 
     fn forget_old(&mut self, now_ms: i64) {
         self.entries
-            .retain(|entry| entry.round + CLOSED_KEPT >= self.round);
+            .retain(|entry| entry.round + CLOSED_KEPT_ROUNDS >= self.round);
         self.mutes
             .retain(|mute| now_ms.saturating_sub(mute.set_ms) <= MUTE_MS_MAX);
         self.mutes
@@ -262,8 +264,12 @@ impl Ledger {
         self.round = self.round.max(other.round);
         self.paused_until_ms = self.paused_until_ms.max(other.paused_until_ms);
         self.mutes.extend(other.mutes);
-        self.mutes.sort_by(|one, other| {
-            (&one.code, &one.subject, other.set_ms).cmp(&(&other.code, &other.subject, one.set_ms))
+        self.mutes.sort_by(|mute, other| {
+            (&mute.code, &mute.subject, other.set_ms).cmp(&(
+                &other.code,
+                &other.subject,
+                mute.set_ms,
+            ))
         });
         self.mutes.dedup_by(|older, newer| {
             (&older.code, &older.subject) == (&newer.code, &newer.subject)
@@ -324,7 +330,7 @@ impl Ledger {
 
     /// Returns the entries whose start or end has yet to be sent to the receiver.
     pub fn unsent(&self, now_ms: i64) -> Vec<Entry> {
-        let is_news = |entry: &&Entry| {
+        let is_unsent = |entry: &&Entry| {
             let has_changed = entry.announced != entry.confirmed
                 && !is_muted(&self.mutes, now_ms, &entry.finding);
             !entry.is_closed && entry.is_alert() && (entry.ended_ms.is_some() || has_changed)
@@ -340,7 +346,7 @@ impl Ledger {
         };
         self.entries
             .iter()
-            .filter(is_news)
+            .filter(is_unsent)
             .map(with_others)
             .collect()
     }

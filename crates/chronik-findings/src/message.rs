@@ -88,7 +88,7 @@ impl Sender<'_> {
     pub fn message(&self, entries: &mut Vec<Entry>) -> Message {
         const FRAME_BYTES: usize = 250;
         entries.sort_by_key(|entry| (entry.ended_ms.is_some(), entry.finding.severity));
-        let mut room = self.bytes_max - FRAME_BYTES;
+        let mut bytes_left = self.bytes_max - FRAME_BYTES;
         let mut lines = BTreeMap::new();
         let mut shown = BTreeMap::new();
         let kind = |entry: &Entry| (entry.finding.code.clone(), entry.ended_ms.is_some());
@@ -98,12 +98,12 @@ impl Sender<'_> {
                     && !lines.contains_key(&index)
                 {
                     let mut line = self.escape(&line(entry));
-                    while lines.is_empty() && line.len() >= room {
+                    while lines.is_empty() && line.len() >= bytes_left {
                         line.pop();
                     }
-                    shown.entry(kind(entry)).or_insert(line.len() < room);
-                    if line.len() < room {
-                        room -= line.len() + 1;
+                    shown.entry(kind(entry)).or_insert(line.len() < bytes_left);
+                    if line.len() < bytes_left {
+                        bytes_left -= line.len() + 1;
                         lines.insert(index, line);
                     }
                 }

@@ -120,7 +120,7 @@ pub fn unclean_elections(now: Now, events: &Events) -> Vec<Finding> {
         })
         .collect();
     elections.sort_by_key(|((topic, _), _, at_ms)| (*topic, -at_ms));
-    let findings = elections.chunk_by(|one, other| one.0.0 == other.0.0).map(|of_topic| {
+    let findings = elections.chunk_by(|election, other| election.0.0 == other.0.0).map(|of_topic| {
         let ((topic, partition), end, at_ms) = of_topic[0];
         let partitions: BTreeSet<_> = of_topic.iter().map(|election| election.0.1).collect();
         let cause = format!("an unclean leader election may have lost acknowledged records of {topic}-{partition} (from offset {end} on){}", and_others(partitions.len() - 1));
@@ -130,8 +130,8 @@ pub fn unclean_elections(now: Now, events: &Events) -> Vec<Finding> {
 }
 
 /// Whether a partition with `records` records holds too large a share of its topic's `topic_records`.
-pub const fn is_hot(records: i64, of_topic: i64, partitions: usize) -> bool {
-    partitions >= 3 && records >= 1000 && records / 7 >= of_topic / 10
+pub const fn is_hot(records: i64, topic_records: i64, partitions: usize) -> bool {
+    partitions >= 3 && records >= 1000 && records / 7 >= topic_records / 10
 }
 
 /// The finding for a partition that [`is_hot`].

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::Finding;
 use crate::clients::ClientUse;
 use crate::events::{Event, Events};
-use crate::groups::{LogFacts, Loss, Position};
+use crate::groups::{LogInfo, Loss, Position};
 use crate::ledger::{AlertStatus, Ledger, Mute, Rank};
 
 /// A DescribeDiagnostics query to a node.
@@ -27,7 +27,7 @@ pub enum Query {
 }
 
 /// The results in the order of the query; `None` for a partition that the node does not lead.
-pub type Logs = Vec<Option<LogFacts>>;
+pub type Logs = Vec<Option<LogInfo>>;
 
 /// An AlterAlerts request to a node. The response to a test is a list of [`Delivery`], and the other responses are
 /// empty.

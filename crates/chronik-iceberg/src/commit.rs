@@ -43,13 +43,13 @@ pub struct Commit {
 
 impl Current {
     pub fn small_manifest(manifests: &[Listed]) -> Option<&Listed> {
-        manifests.iter().find(|one| one.has_small_files())
+        manifests.iter().find(|listed| listed.has_small_files())
     }
 
     /// A manifest of full-size files that can take another entry.
     pub fn open_manifest(manifests: &[Listed]) -> Option<&Listed> {
-        let mut full = manifests.iter().filter(|one| !one.has_small_files());
-        full.find(|one| one.live_files() < FULL_MANIFEST_ENTRIES_MAX)
+        let mut full = manifests.iter().filter(|listed| !listed.has_small_files());
+        full.find(|listed| listed.live_files() < FULL_MANIFEST_ENTRIES_MAX)
     }
 }
 
@@ -119,7 +119,11 @@ impl Commit {
                 removed.push(entry.clone());
             }
         }
-        assert_eq!(removed.len(), change.removes.len(), "they are in the table");
+        assert_eq!(
+            removed.len(),
+            change.removes.len(),
+            "the removed files are in the table"
+        );
         let summary = summary(next.commit.metadata.snapshot(), added.as_slice(), &removed);
         match added {
             Some(added) if is_full => full_files.push(added),
@@ -133,16 +137,16 @@ impl Commit {
             None => {}
         }
         let has_changed =
-            |entries: &[Entry]| entries.iter().any(|one| one.status != Status::Existing);
+            |entries: &[Entry]| entries.iter().any(|entry| entry.status != Status::Existing);
         if has_changed(&full_files) {
-            manifests.retain(|one| Some(one) != full_manifest.as_ref());
+            manifests.retain(|listed| Some(listed) != full_manifest.as_ref());
             manifests.push(next.add_manifest(names::FULL_MANIFEST, &full_files));
         }
         if has_changed(&small_files) {
-            manifests.retain(|one| !one.has_small_files());
+            manifests.retain(|listed| !listed.has_small_files());
             manifests.push(next.add_manifest(names::SMALL_MANIFEST, &small_files));
         }
-        manifests.retain(|one| one.live_files() > 0 || one.snapshot_id == next.id());
+        manifests.retain(|listed| listed.live_files() > 0 || listed.snapshot_id == next.id());
         next.finish(&manifests, summary)
     }
 }
@@ -213,7 +217,12 @@ fn summary(
     added: &[Entry],
     removed: &[Entry],
 ) -> BTreeMap<String, String> {
-    let rows = |entries: &[Entry]| entries.iter().map(|one| one.statistics.rows).sum::<i64>();
+    let rows = |entries: &[Entry]| {
+        entries
+            .iter()
+            .map(|entry| entry.statistics.rows)
+            .sum::<i64>()
+    };
     let operation = match (added, removed) {
         (_, []) => "append",
         ([], _) => "delete",

@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_is_read_back_and_no_part_of_it_is() {
+    fn a_manifest_round_trips_and_a_truncated_one_is_rejected() {
         let entry = Entry {
             status: Status::Deleted,
             snapshot_id: i64::MAX,

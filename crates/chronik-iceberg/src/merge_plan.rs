@@ -25,9 +25,9 @@ pub fn files_to_merge(small_files: &[Entry]) -> Option<Range<usize>> {
     let start = start?;
     let mut bytes = 0_i64;
     let run = small_files[start..].iter().take_while(|entry| {
-        let has_room = bytes < SMALL_FILE_BYTES;
+        let is_still_small = bytes < SMALL_FILE_BYTES;
         bytes = bytes.saturating_add(entry.bytes);
-        has_room
+        is_still_small
     });
     Some(start..start + run.count())
 }
@@ -69,7 +69,7 @@ mod tests {
                 new += load(commit);
                 if let Some(run) = files_to_merge(&small) {
                     assert!(run.len() > 1);
-                    let rows = small[run.clone()].iter().map(|one| one.statistics.rows);
+                    let rows = small[run.clone()].iter().map(|entry| entry.statistics.rows);
                     let merged = file(rows.sum());
                     assert!(merged.bytes < 2 * SMALL_FILE_BYTES);
                     rewritten += merged.statistics.rows;

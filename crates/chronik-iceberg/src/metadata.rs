@@ -127,7 +127,9 @@ impl Metadata {
             ("format-version", 2.into()),
             (
                 "last-sequence-number",
-                current.map_or(0, |one| one.sequence_number).into(),
+                current
+                    .map_or(0, |snapshot| snapshot.sequence_number)
+                    .into(),
             ),
             ("last-column-id", self.schema().last_column_id().into()),
             ("current-schema-id", self.schema().id.into()),
@@ -138,7 +140,7 @@ impl Metadata {
             ("sort-orders", json!([{"order-id": 0, "fields": []}])),
             (
                 "current-snapshot-id",
-                current.map_or(-1, |one| one.snapshot_id).into(),
+                current.map_or(-1, |snapshot| snapshot.snapshot_id).into(),
             ),
             ("snapshot-log", log.collect()),
             ("metadata-log", json!([])),
@@ -147,7 +149,9 @@ impl Metadata {
             file[name] = value;
         }
         file["refs"] = match current {
-            Some(one) => json!({"main": {"snapshot-id": one.snapshot_id, "type": "branch"}}),
+            Some(snapshot) => {
+                json!({"main": {"snapshot-id": snapshot.snapshot_id, "type": "branch"}})
+            }
             None => json!({}),
         };
         file
@@ -181,7 +185,8 @@ impl Metadata {
     }
 
     pub fn rows(&self) -> i64 {
-        self.snapshot().map_or(0, |one| one.count("total-records"))
+        self.snapshot()
+            .map_or(0, |snapshot| snapshot.count("total-records"))
     }
 
     /// Makes `schema` the current schema. It must contain all columns of the previous one.
@@ -200,8 +205,12 @@ impl Metadata {
             .count();
         self.snapshots.drain(..expired);
         let current = self.schema().id;
-        let oldest = self.snapshots.first().map_or(current, |one| one.schema_id);
-        self.schemas.retain(|one| one.id >= oldest.min(current));
+        let oldest = self
+            .snapshots
+            .first()
+            .map_or(current, |snapshot| snapshot.schema_id);
+        self.schemas
+            .retain(|schema| schema.id >= oldest.min(current));
         expired
     }
 }

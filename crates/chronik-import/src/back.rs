@@ -28,7 +28,7 @@ use crate::quiet::{Pending, QuietOptions, Wait};
 use crate::route::{Bounds, Partition};
 use crate::selection::Selection;
 use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
-use partition::Return;
+use partition::PartitionCopyBack;
 use writer::Writer;
 
 const PARTITIONS_AT_ONCE: usize = 16;
@@ -37,7 +37,7 @@ const BATCH_LIMIT: &str = "max.message.bytes";
 
 /// The result of copying back to the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Returned {
+pub struct CopyBackReport {
     /// The topics whose records the source now has completely.
     pub topics: Vec<String>,
     /// The records that this run has written.
@@ -58,7 +58,7 @@ impl Migration<'_> {
         &self,
         selection: &Selection,
         options: QuietOptions,
-    ) -> Result<Returned, Error> {
+    ) -> Result<CopyBackReport, Error> {
         let pending = Pending::new(self.promoted_topics(selection).await?);
         let mut wait = Wait::new(&self.target, self.observer, options, UNDONE);
         let mut before = wait.observe(&pending).await?;
@@ -71,7 +71,10 @@ impl Migration<'_> {
             before = after;
         };
         let mut returns = Box::pin(self.compare(&pending, &bounds, &groups)).await?;
-        let earlier_records = returns.iter().map(Return::records_at_source).sum();
+        let earlier_records = returns
+            .iter()
+            .map(PartitionCopyBack::records_at_source)
+            .sum();
         let records = Box::pin(self.write_rest(&pending, &mut returns))
             .await
             .map_err(|error| {
@@ -102,7 +105,7 @@ impl Migration<'_> {
                 "the target was written to meanwhile: {names}. Stop its producers, and run the command again"
             )));
         }
-        Ok(Returned {
+        Ok(CopyBackReport {
             topics: names.into_iter().map(str::to_owned).collect(),
             records,
             earlier_records,
@@ -182,7 +185,7 @@ impl Migration<'_> {
         pending: &Pending,
         bounds: &[Bounds],
         groups: &Groups,
-    ) -> Result<Vec<Return>, Error> {
+    ) -> Result<Vec<PartitionCopyBack>, Error> {
         let originals = self.source.bounds(&pending.partitions).await?;
         if let Some(names) = pending.partitions_where(|at| originals[at].stable < originals[at].end)
         {
@@ -203,7 +206,7 @@ impl Migration<'_> {
                 .get(&partition_key(partition))
                 .cloned()
                 .unwrap_or_default();
-            Return::compare(self, partition, original, *copy, positions)
+            PartitionCopyBack::compare(self, partition, original, *copy, positions)
         });
         let compared: Vec<_> = stream::iter(compared)
             .buffered(PARTITIONS_AT_ONCE)
@@ -228,7 +231,11 @@ impl Migration<'_> {
     }
 
     /// Writes the records that the source lacks, and returns their number.
-    async fn write_rest(&self, pending: &Pending, returns: &mut [Return]) -> Result<u64, Error> {
+    async fn write_rest(
+        &self,
+        pending: &Pending,
+        returns: &mut [PartitionCopyBack],
+    ) -> Result<u64, Error> {
         let trimmed = some_of(
             returns
                 .iter()

@@ -29,7 +29,7 @@ use crate::topics::replication_factor;
 use crate::{brokers, settings};
 
 /// The timeout for each part of the comparison that could hang on a broker that is down.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PART_TIMEOUT: Duration = Duration::from_secs(20);
 const REQUESTS_AT_ONCE: usize = 8;
 
 #[derive(Clone, Copy)]
@@ -176,10 +176,10 @@ async fn within(
     kind: &'static str,
     part: impl Future<Output = Result<Vec<Finding>, Error>>,
 ) -> Vec<Finding> {
-    let cause = match tokio::time::timeout(PATIENCE, Box::pin(part)).await {
+    let cause = match tokio::time::timeout(PART_TIMEOUT, Box::pin(part)).await {
         Ok(Ok(findings)) => return findings,
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("no result within {} s", PATIENCE.as_secs()),
+        Err(_) => format!("no result within {} s", PART_TIMEOUT.as_secs()),
     };
     vec![Finding::plain(
         kind,

@@ -51,14 +51,14 @@ const RETRY_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How often an idle topic is checked for a promotion.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a topic may be unknown before it counts as deleted.
-const MISSING_PATIENCE: Duration = Duration::from_secs(10);
+const MISSING_TOPIC_TIMEOUT: Duration = Duration::from_secs(10);
 /// With [`Until::CaughtUp`], a partition is given up after it has failed for this long and at least `FAULTS_MIN` times.
 /// Time alone is not enough, because it could pass while the partition waits for its turn.
-const PATIENCE: Duration = Duration::from_secs(60);
+const FAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const FAULTS_MIN: u32 = 5;
 /// How long a missing permission or a failed login is retried before the copy stops. With [`Until::Promoted`], a
 /// missing permission is retried without a limit.
-const REFUSAL_PATIENCE: Duration = Duration::from_secs(10);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The range of the backoff after a missing permission or a failed login. It is long because each attempt adds a line
 /// to the other cluster's audit log.
 const REFUSAL_WAITS: std::ops::RangeInclusive<Duration> =
@@ -104,7 +104,7 @@ pub(crate) type Changes = Rc<RefCell<Vec<Change>>>;
 
 /// The faults of a partition since its last progress.
 #[derive(Debug)]
-struct Trouble {
+struct FaultStreak {
     since: Instant,
     count: u32,
     last: Instant,
@@ -120,7 +120,7 @@ struct Slot {
     /// Incremented when the slot leaves [`State::Active`], so that late responses are recognised.
     generation: u32,
     goal: Option<i64>,
-    trouble: Option<Trouble>,
+    faults: Option<FaultStreak>,
     missing_since: Option<Instant>,
     refused_since: Option<Instant>,
     probe_at: Instant,
@@ -144,7 +144,7 @@ impl Slot {
             cursor: Cursor::default(),
             generation: 0,
             goal: None,
-            trouble: None,
+            faults: None,
             missing_since: None,
             refused_since: None,
             probe_at: now + PROBE_INTERVAL,
@@ -257,7 +257,9 @@ impl<'a> Copier<'a> {
             let now = clock.now();
             match event {
                 Event::Located(indexes, located) => self.on_located(now, indexes, located),
-                Event::Fetched(lane, asked, results) => self.on_fetched(now, lane, &asked, results),
+                Event::Fetched(lane, requested, results) => {
+                    self.on_fetched(now, lane, &requested, results)
+                }
                 Event::Imported(lane, results) => self.on_imported(now, &lane, results),
             }
             self.finish_promoted();
@@ -400,14 +402,14 @@ impl<'a> Copier<'a> {
             lane.is_fetching = true;
             let client = self.fetches.clone();
             let addr = addr.clone();
-            let asked = lane.order.clone();
+            let requested = lane.order.clone();
             self.tasks.spawn(async move {
                 let fetch = async {
                     let connection = client.connection(&addr).await?;
                     requests::fetch(&connection, &wanted, limits).await
                 };
                 let results = fetch.await;
-                Event::Fetched(addr, asked, results)
+                Event::Fetched(addr, requested, results)
             });
         }
         wake
@@ -417,10 +419,10 @@ impl<'a> Copier<'a> {
         &mut self,
         now: Instant,
         addr: String,
-        asked: &[Ticket],
+        requested: &[Ticket],
         results: Result<FetchResults, ClientError>,
     ) {
-        let results = results.unwrap_or_else(|error| vec![Err(error); asked.len()]);
+        let results = results.unwrap_or_else(|error| vec![Err(error); requested.len()]);
         let records = (results.iter().flatten().flatten()).flat_map(|data| &data.records);
         let bytes: usize = records.map(|records| records.len()).sum();
         if let Some(throttle) = &mut self.throttle {
@@ -430,7 +432,7 @@ impl<'a> Copier<'a> {
         let mut imports = Vec::new();
         let mut served = BTreeSet::new();
         let mut is_behind = false;
-        for (ticket, result) in asked.iter().copied().zip(results) {
+        for (ticket, result) in requested.iter().copied().zip(results) {
             let (index, generation) = ticket;
             if self.slots[index].generation != generation {
                 continue;
@@ -455,14 +457,14 @@ impl<'a> Copier<'a> {
         lane.is_fetching = false;
         lane.order.sort_by_key(|(index, _)| served.contains(index));
         if !is_behind || is_empty {
-            let partitions = u32::try_from(asked.len()).unwrap_or(u32::MAX);
+            let partitions = u32::try_from(requested.len()).unwrap_or(u32::MAX);
             lane.not_before = now + PAUSE_MIN + PAUSE_PER_PARTITION * partitions;
         }
         if !imports.is_empty() {
             lane.importing += 1;
             self.send(addr, imports);
         }
-        for (index, _) in asked {
+        for (index, _) in requested {
             self.check_caught_up(*index);
         }
     }
@@ -492,7 +494,7 @@ impl<'a> Copier<'a> {
             slot.bytes += import.batches.len() as u64;
             slot.offsets += slot.cursor.sent_end.abs_diff(from);
         } else if slot.cursor.lag() == 0 {
-            (slot.trouble, slot.refused_since) = (None, None);
+            (slot.faults, slot.refused_since) = (None, None);
         }
         let is_due = slot.partition.id.get() == 0 && slot.probe_at <= now;
         let probe = is_due.then(|| {
@@ -569,7 +571,7 @@ impl<'a> Copier<'a> {
                 _ if slot.generation != generation => {}
                 Ok(imported) if imported.end == end => {
                     slot.cursor.on_imported(imported);
-                    (slot.trouble, slot.refused_since) = (None, None);
+                    (slot.faults, slot.refused_since) = (None, None);
                     self.check_caught_up(index);
                 }
                 Ok(_) => {
@@ -596,26 +598,27 @@ impl<'a> Copier<'a> {
 
     fn fail(&mut self, now: Instant, index: usize, fault: Fault) {
         let slot = &mut self.slots[index];
-        let (since, count) = (slot.trouble.as_ref()).map_or((now, 1), |trouble| {
-            (trouble.since, trouble.count.saturating_add(1))
+        let (since, count) = (slot.faults.as_ref()).map_or((now, 1), |faults| {
+            (faults.since, faults.count.saturating_add(1))
         });
         let is_missing = matches!(fault, Fault::Missing(_));
         slot.missing_since = is_missing.then(|| slot.missing_since.unwrap_or(now));
         let is_deleted =
-            (slot.missing_since).is_some_and(|since| now.since(since) >= MISSING_PATIENCE);
-        let gives_up =
-            self.until == Until::CaughtUp && now.since(since) >= PATIENCE && count >= FAULTS_MIN;
+            (slot.missing_since).is_some_and(|since| now.since(since) >= MISSING_TOPIC_TIMEOUT);
+        let gives_up = self.until == Until::CaughtUp
+            && now.since(since) >= FAULT_TIMEOUT
+            && count >= FAULTS_MIN;
         let is_refusal = matches!(fault, Fault::Refused(_) | Fault::Login(_));
         slot.refused_since = is_refusal.then(|| slot.refused_since.unwrap_or(now));
         let refused_for = now.since(slot.refused_since.unwrap_or(now));
-        let is_patient = refused_for < REFUSAL_PATIENCE;
+        let may_retry = refused_for < REFUSAL_TIMEOUT;
         let refusal_wait = (refused_for / 2).clamp(*REFUSAL_WAITS.start(), *REFUSAL_WAITS.end());
         let (cause, wait) = match fault {
             Fault::Promoted => return self.promoted.extend([slot.partition.topic.target_id]),
-            Fault::Refused(text) if is_patient || self.until == Until::Promoted => {
+            Fault::Refused(text) if may_retry || self.until == Until::Promoted => {
                 (text, refusal_wait)
             }
-            Fault::Login(text) if is_patient => (text, refusal_wait),
+            Fault::Login(text) if may_retry => (text, refusal_wait),
             // All partitions stop and the command ends, so that a supervisor can restart it with the new secret.
             Fault::Login(text) => {
                 for slot in self.slots.iter_mut().filter(|slot| !slot.is_finished()) {
@@ -636,7 +639,7 @@ impl<'a> Copier<'a> {
                 return slot.leave(State::Stopped(text));
             }
         };
-        slot.trouble = Some(Trouble {
+        slot.faults = Some(FaultStreak {
             since,
             count,
             last: now,

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::error::Error;
 use crate::requests::{self, Listed};
-use crate::route::{Bounds, Fault, Partition, Results, Route, Side, with_nothing};
+use crate::route::{Bounds, Fault, Partition, Results, Route, Side, without_arguments};
 
 const RETRY_WAIT: Duration = Duration::from_millis(100);
 
@@ -87,45 +87,47 @@ impl Endpoint {
     }
 
     /// Calls `request` once for each leader, concurrently. `request` returns one result for each route.
-    pub(crate) async fn ask_leaders<A, T, F>(
+    pub(crate) async fn request_from_leaders<A, T, F>(
         &self,
-        asked: Results<(Route, A)>,
-        ask: impl Fn(Connection, Vec<(Route, A)>) -> F + Clone + Send + 'static,
+        requested: Results<(Route, A)>,
+        request: impl Fn(Connection, Vec<(Route, A)>) -> F + Clone + Send + 'static,
     ) -> Results<T>
     where
         A: Send + 'static,
         T: Send + 'static,
         F: Future<Output = Result<Results<T>, ClientError>> + Send,
     {
-        let mut results: Vec<Option<Result<T, Fault>>> = Vec::with_capacity(asked.len());
+        let mut results: Vec<Option<Result<T, Fault>>> = Vec::with_capacity(requested.len());
         let mut by_leader = BTreeMap::<String, (Vec<usize>, Vec<(Route, A)>)>::new();
-        for (index, asked) in asked.into_iter().enumerate() {
-            results.push(asked.as_ref().err().cloned().map(Err));
-            if let Ok(asked) = asked {
-                let (indexes, routes) = by_leader.entry(asked.0.leader.addr.clone()).or_default();
+        for (index, requested) in requested.into_iter().enumerate() {
+            results.push(requested.as_ref().err().cloned().map(Err));
+            if let Ok(requested) = requested {
+                let (indexes, routes) = by_leader
+                    .entry(requested.0.leader.addr.clone())
+                    .or_default();
                 indexes.push(index);
-                routes.push(asked);
+                routes.push(requested);
             }
         }
         let mut pending = JoinSet::new();
         for (addr, (indexes, routes)) in by_leader {
             let client = self.client.clone();
-            let ask = ask.clone();
+            let request = request.clone();
             pending.spawn(async move {
-                let answers = match client.connection(&addr).await {
-                    Ok(connection) => ask(connection, routes).await,
+                let responses = match client.connection(&addr).await {
+                    Ok(connection) => request(connection, routes).await,
                     Err(error) => Err(error),
                 };
-                (indexes, answers)
+                (indexes, responses)
             });
         }
-        for (indexes, answers) in pending.join_all().await {
-            let answers = answers.unwrap_or_else(|error| {
+        for (indexes, responses) in pending.join_all().await {
+            let responses = responses.unwrap_or_else(|error| {
                 let fault = Fault::of(self.side, &error);
                 indexes.iter().map(|_| Err(fault.clone())).collect()
             });
-            for (index, answer) in indexes.into_iter().zip(answers) {
-                results[index] = Some(answer);
+            for (index, response) in indexes.into_iter().zip(responses) {
+                results[index] = Some(response);
             }
         }
         let results = results.into_iter();
@@ -171,10 +173,11 @@ impl Endpoint {
         isolation: IsolationLevel,
     ) -> Results<Listed> {
         let side = self.side;
-        let ask = move |connection, routes| {
+        let request = move |connection, routes| {
             requests::list_offsets(side, connection, routes, spec, isolation)
         };
-        self.ask_leaders(with_nothing(routes), ask).await
+        self.request_from_leaders(without_arguments(routes), request)
+            .await
     }
 
     /// Returns the log start, last stable and end offsets of all these partitions, retrying until the client's retry

@@ -106,11 +106,11 @@ impl Follower<'_> {
             };
             let followed = followed.await;
             self.report("new topics are not copied", followed);
-            let of_all = round % ROUNDS_PER_SETTINGS == 0;
+            let reads_all_settings = round % ROUNDS_PER_SETTINGS == 0;
             let is_service = self.options.is_service;
             let followed = self
                 .topics
-                .follow_settings(migration, of_all, is_service)
+                .follow_settings(migration, reads_all_settings, is_service)
                 .await;
             self.report("changed settings are not copied", followed);
             let is_final = self.copy_offsets().await;
@@ -124,7 +124,7 @@ impl Follower<'_> {
             }
             // Warnings are forgotten only after a round that reads all settings, because only such a round finds a
             // failure of the settings again.
-            if of_all {
+            if reads_all_settings {
                 self.warnings.end_round();
             }
             migration.observer.following(&Followed {

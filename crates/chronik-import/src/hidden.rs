@@ -21,13 +21,13 @@ impl Endpoint {
         selection: &Selection,
         visible: &BTreeMap<String, Topic>,
     ) -> Result<Vec<Finding>, Error> {
-        let (hidden, doubt) = match selection.names {
+        let (hidden, warning) = match selection.names {
             Some(_) => (Vec::new(), None),
             None => self.hidden_topics(visible).await?,
         };
         let mut findings = selection.findings(visible.keys().chain(&hidden));
-        findings.extend(selection.left_to_vendor(visible));
-        findings.extend(doubt.map(|text| Finding::plain("rights", text)));
+        findings.extend(selection.skipped_vendor_topics(visible));
+        findings.extend(warning.map(|text| Finding::plain("rights", text)));
         let text = "the source hides these topics from its user, so they are not copied; use a super user, or leave them out with --exclude";
         let selected = hidden.iter().filter(|name| selection.includes(name));
         findings.extend(Finding::note("rights", text, selected).map(Finding::blocking));

@@ -36,7 +36,7 @@ mod topics;
 mod transactions;
 mod verify;
 
-pub use back::Returned;
+pub use back::CopyBackReport;
 pub use copy::{CopyReport, StoppedPartition, Until};
 pub use error::Error;
 pub use finding::Finding;

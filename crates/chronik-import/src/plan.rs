@@ -164,7 +164,7 @@ impl Planner {
             .check_creation(&cluster, &originals, &survey, options)
             .await?;
         self.check_formats(&usable, &originals).await;
-        self.check_hanging(&usable).await;
+        self.check_hanging_transactions(&usable).await;
         self.findings
             .extend(self.source.hidden_transactions().await?);
         self.check_features(&names).await;
@@ -260,7 +260,7 @@ impl Planner {
     }
 
     /// Reports hanging transactions, because a promotion would wait for them for ever.
-    async fn check_hanging(&mut self, names: &[String]) {
+    async fn check_hanging_transactions(&mut self, names: &[String]) {
         let is_selected = |topic: &String| names.binary_search(topic).is_ok();
         let found = match self.source.client.open_transactions(None).await {
             Ok(found) => found,
@@ -318,7 +318,7 @@ impl Planner {
             .map(|(route, start)| Ok((route?, start?)));
         let results = self
             .source
-            .ask_leaders(asked.collect(), have_old_format)
+            .request_from_leaders(asked.collect(), have_old_format)
             .await;
         let mut old = Vec::new();
         let mut unread = BTreeMap::<String, Vec<String>>::new();

@@ -67,7 +67,7 @@ impl Pending {
     }
 
     /// Returns the reasons why a single observation is not quiet.
-    pub(crate) fn busy_at(&self, seen: &Observation) -> Vec<String> {
+    pub(crate) fn reasons_to_wait(&self, seen: &Observation) -> Vec<String> {
         let open = self.partitions_where(|at| seen.bounds[at].stable < seen.bounds[at].end);
         let readers = (!seen.readers.is_empty()).then(|| some_of(&seen.readers));
         let reasons = [
@@ -107,9 +107,9 @@ pub(crate) struct Wait<'a> {
     observer: &'a dyn Observer,
     options: QuietOptions,
     /// The beginning of the timeout's error message, such as "nothing was promoted".
-    undone: &'static str,
+    timeout_prefix: &'static str,
     deadline: Instant,
-    told: String,
+    last_reported: String,
 }
 
 impl<'a> Wait<'a> {
@@ -117,15 +117,15 @@ impl<'a> Wait<'a> {
         endpoint: &'a Endpoint,
         observer: &'a dyn Observer,
         options: QuietOptions,
-        undone: &'static str,
+        timeout_prefix: &'static str,
     ) -> Self {
         Self {
             endpoint,
             observer,
             options,
-            undone,
+            timeout_prefix,
             deadline: endpoint.clock.now() + options.timeout,
-            told: String::new(),
+            last_reported: String::new(),
         }
     }
 
@@ -157,7 +157,7 @@ impl<'a> Wait<'a> {
         pending: &Pending,
         before: &Observation,
     ) -> Result<(Observation, Vec<String>), Error> {
-        let mut reasons = pending.busy_at(before);
+        let mut reasons = pending.reasons_to_wait(before);
         let was_quiet = reasons.is_empty();
         let pause = if was_quiet {
             self.options.idle
@@ -167,7 +167,7 @@ impl<'a> Wait<'a> {
         self.endpoint.clock.sleep_until(before.at + pause).await;
         let after = self.observe(pending).await?;
         if was_quiet {
-            reasons = pending.busy_at(&after);
+            reasons = pending.reasons_to_wait(&after);
         }
         reasons.splice(0..0, pending.changed(before, &after));
         Ok((after, reasons))
@@ -175,15 +175,15 @@ impl<'a> Wait<'a> {
 
     pub(crate) async fn keep_waiting(&mut self, reasons: &[String]) -> Result<(), Error> {
         let text = reasons.join(", and for ");
-        let undone = self.undone;
+        let timeout_prefix = self.timeout_prefix;
         if self.endpoint.clock.now() >= self.deadline {
             return Err(Error::Failed(format!(
-                "{undone}: timed out waiting for {text}"
+                "{timeout_prefix}: timed out waiting for {text}"
             )));
         }
-        if self.told != text {
+        if self.last_reported != text {
             self.observer.notice(&format!("waiting for {text}"));
-            self.told = text;
+            self.last_reported = text;
         }
         tokio::time::sleep(BUSY_WAIT).await;
         Ok(())

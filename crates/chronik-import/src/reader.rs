@@ -113,7 +113,7 @@ impl<'a> Reader<'a> {
                 Some(Ok(_)) => {}
                 Some(Err(error)) => return Err(self.unreadable(&error)),
                 None => match self.next_batch().await? {
-                    Some(batch) => self.open = Some(self.open_batch(&batch)?),
+                    Some(batch) => self.open = Some(self.decompress_batch(&batch)?),
                     None => return Ok(None),
                 },
             }
@@ -142,13 +142,13 @@ impl<'a> Reader<'a> {
 
     /// The records of a batch that are in the range.
     pub(crate) fn records_of(&self, batch: &Batch) -> Result<Vec<Record>, ReadError> {
-        let records: Result<Vec<_>, _> = self.open_batch(batch)?.collect();
+        let records: Result<Vec<_>, _> = self.decompress_batch(batch)?.collect();
         let mut records = records.map_err(|error| self.unreadable(&error))?;
         records.retain(|record| self.range.contains(&record.offset));
         Ok(records)
     }
 
-    fn open_batch(&self, batch: &Batch) -> Result<RecordIter, ReadError> {
+    fn decompress_batch(&self, batch: &Batch) -> Result<RecordIter, ReadError> {
         RecordIter::new(&batch.bytes, DECOMPRESSED_BYTES_MAX)
             .map_err(|error| self.unreadable(&error))
     }

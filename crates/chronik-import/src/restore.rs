@@ -106,7 +106,7 @@ impl<'a> Restore<'a> {
         target: Client,
         observer: &'a dyn Observer,
     ) -> Result<Self, Error> {
-        let store = &store::careful(store, target.clock());
+        let store = &store::with_hedged_reads(store, target.clock());
         let own = target.cluster().id.clone();
         let backup = source.only(store, own.as_deref()).await?;
         let unnamed = own.as_deref().filter(|_| source.cluster.is_none());
@@ -211,7 +211,7 @@ impl<'a> Restore<'a> {
         self.replace_settings(&plan, options).await?;
         (restored.bytes, restored.failed) = self.import_records(&topics).await;
         self.warn_of_damage(&plan);
-        self.fail_if_overtaken(&plan, &mut restored.failed).await?;
+        self.fail_if_expired(&plan, &mut restored.failed).await?;
         self.hold_for_schemas(&plan, &mut restored.failed).await?;
         topics.retain(|(planned, _)| !restored.failed.contains_key(&planned.name));
         self.end_transactions(&topics).await?;
@@ -295,7 +295,7 @@ impl<'a> Restore<'a> {
             if let Some(erasures) = self.erasures_of(planned, &later).await? {
                 settings.keep_erasures(&entries, erasures);
             }
-            planned.disarm(&mut settings.configs);
+            planned.disable_deletion_if_guessed(&mut settings.configs);
             settings.configs.extend(options.configs.clone());
             settings
                 .configs

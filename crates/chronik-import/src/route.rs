@@ -129,7 +129,7 @@ pub(crate) struct Bounds {
 }
 
 /// Pairs each route with `()`, for a request that has no other per-partition arguments.
-pub(crate) fn with_nothing(routes: &Results<Route>) -> Results<(Route, ())> {
+pub(crate) fn without_arguments(routes: &Results<Route>) -> Results<(Route, ())> {
     let routes = routes.iter().cloned();
     routes.map(|route| Ok((route?, ()))).collect()
 }

@@ -164,7 +164,10 @@ impl Selection {
     }
 
     /// Reports the topics that match the selection but are left out because they belong to a vendor's services.
-    pub(crate) fn left_to_vendor(&self, topics: &BTreeMap<String, Topic>) -> Option<Finding> {
+    pub(crate) fn skipped_vendor_topics(
+        &self,
+        topics: &BTreeMap<String, Topic>,
+    ) -> Option<Finding> {
         let names = self
             .among_copies(topics)
             .into_iter()
@@ -237,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exclusion_is_a_list_of_names_and_patterns_and_those_without_a_match_are_named() {
+    fn exclude_takes_names_and_patterns_and_reports_unmatched_ones() {
         let mut selection = Selection::default();
         for text in ["a.b, c,tmp.*", "typo,x{2,3},old*"] {
             selection.exclude(text).unwrap();

@@ -78,7 +78,7 @@ pub(crate) fn keeps_less(copy: &[ConfigEntry], original: &[ConfigEntry]) -> Opti
 
 /// Whether the setting is not copied, because it is specific to the source's brokers, remote storage, tables or schema
 /// registry.
-fn stays_behind(name: &str, can_tier: bool) -> bool {
+fn is_left_out(name: &str, can_tier: bool) -> bool {
     let is_of_tiering = name == tiering::ENABLED || name.starts_with("local.retention.");
     if is_of_tiering {
         return !can_tier;
@@ -103,7 +103,7 @@ impl Overrides {
             let is_known = topic_config(name).is_some_and(|row| row.validate(value).is_ok())
                 || [TIMESTAMP_DIFFERENCE, SEGMENT_BYTES].contains(&name);
             let is_copied =
-                is_known && !stays_behind(name, true) && !topic_import::NAMES.contains(&name);
+                is_known && !is_left_out(name, true) && !topic_import::NAMES.contains(&name);
             (is_copied && entry.source != ConfigSource::Default)
                 .then(|| (name.to_owned(), value.to_owned()))
         });
@@ -260,7 +260,7 @@ impl Translated {
             _ => value.to_owned(),
         };
         let is_valid = topic_config(name).is_some_and(|row| row.validate(&fitted).is_ok());
-        if !is_valid || stays_behind(name, can_tier) {
+        if !is_valid || is_left_out(name, can_tier) {
             self.drops_tiering |= name == tiering::ENABLED && registry_topic::is_true(value);
             if source != ConfigSource::Default && !value.is_empty() {
                 self.remarks.push(left_out(name, value));
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_target_cannot_apply_is_fitted_or_left_out_and_reported() {
+    fn unsupported_settings_are_adjusted_or_left_out_and_reported() {
         let entries = [
             (MIN_ISR, "2", Cluster),
             (SEGMENT_BYTES, "1000", Topic),

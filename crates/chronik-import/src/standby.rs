@@ -431,8 +431,8 @@ impl Standby {
             }
         };
         groups.commits.retain(|name, commits| {
-            commits.retain(|place, commit| {
-                let end = ends.get(place).copied().unwrap_or(commit.offset);
+            commits.retain(|partition_key, commit| {
+                let end = ends.get(partition_key).copied().unwrap_or(commit.offset);
                 std::mem::replace(&mut commit.offset, end) > end
             });
             !commits.is_empty() && !groups.with_members.contains(name)

@@ -12,7 +12,7 @@ use chronik_variants::BrokenVariant;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::requests;
-use crate::route::{Bounds, Fault, Partition, with_nothing};
+use crate::route::{Bounds, Fault, Partition, without_arguments};
 use crate::settings::Translated;
 use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
 
@@ -96,8 +96,8 @@ impl Endpoint {
         let mut partitions = partitions.to_vec();
         partitions.retain(|partition| partition.id.get() < partition.topic.target_partitions);
         let attempt = || async {
-            let routes = with_nothing(&self.routes(&partitions).await);
-            let probed = self.ask_leaders(routes, requests::probe).await;
+            let routes = without_arguments(&self.routes(&partitions).await);
+            let probed = self.request_from_leaders(routes, requests::probe).await;
             let results = probed.into_iter().map(|probed| match probed {
                 Err(Fault::Promoted) => Ok(()),
                 Err(fault) => Err(fault),

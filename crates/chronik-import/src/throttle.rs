@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_cost_their_time_and_a_pause_earns_little() {
+    fn bytes_delay_the_next_read_and_credit_from_a_pause_is_capped() {
         let start = chronik_io::Clock::real().now();
         let ms = Duration::from_millis;
         let mut throttle = Throttle::new(1_000, start);

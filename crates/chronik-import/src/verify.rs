@@ -170,7 +170,7 @@ async fn verify_partition(
         };
         let found = match compared {
             Ok(found) => {
-                found.or_else(|| other_bounds(topic.is_promoted(), original, copy, copied_end))
+                found.or_else(|| bounds_difference(topic.is_promoted(), original, copy, copied_end))
             }
             Err(ReadError::Failed(text)) => {
                 return Err(Error::Failed(format!("{partition}: {text}")));
@@ -197,7 +197,7 @@ async fn verify_partition(
 }
 
 /// Returns a difference that is evident from the start and end offsets alone.
-fn other_bounds(is_promoted: bool, original: Bounds, copy: Bounds, copied_end: i64) -> Found {
+fn bounds_difference(is_promoted: bool, original: Bounds, copy: Bounds, copied_end: i64) -> Found {
     let (offset, what) = if copied_end > original.end {
         (original.end, "the source was truncated here")
     } else if copied_end > copy.end {

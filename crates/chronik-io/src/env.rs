@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn waiting_for_the_end_of_time_only_waits() {
+    async fn sleeping_until_the_maximum_instant_does_not_overflow() {
         let clock = Clock::simulated(Timestamp::from_millis(0));
         let forever = clock.sleep_until(Instant::from_nanos(u64::MAX));
         let hour = Duration::from_secs(3600);
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_fatal_exit_is_asked_for_once_and_never_returns() {
+    async fn a_fatal_exit_calls_the_handler_once_and_never_returns() {
         let asked = Arc::new(Mutex::new(Vec::new()));
         let into = Arc::clone(&asked);
         let exit = Exit::with(move |code, reason| {

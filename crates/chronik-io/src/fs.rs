@@ -33,7 +33,7 @@ pub use sync_mark::SyncMark;
 pub const DESCRIPTOR_RETRY: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// Opens a file. While the process has no descriptor left, it waits for one.
-pub async fn open_patiently(
+pub async fn open_waiting_for_descriptor(
     disk: &dyn Disk,
     path: &Path,
     mode: OpenMode,
@@ -219,7 +219,7 @@ pub trait File: Debug + Send + Sync + 'static {
     /// Shrinks a file like [`File::set_len`], when [`crate::net::send_file`] has sent bytes beyond `len`. Sockets that
     /// still refer to those bytes keep them unchanged, whereas a plain truncation would zero the rest of the page cache
     /// folio that contains `len`. Waits for the device.
-    fn cut_sent(&self, len: u64) -> io::Result<()> {
+    fn truncate_preserving_sent(&self, len: u64) -> io::Result<()> {
         self.set_len(len)
     }
     /// Hints that a range will be read soon, so that the kernel loads it into the page cache. Does not wait.

@@ -136,7 +136,7 @@ pub async fn resolve(addr: &str) -> io::Result<Vec<SocketAddr>> {
 /// supported.
 ///
 /// The socket refers to the pages until the peer has received them, even after this process has exited: see
-/// [`File::cut_sent`]. `is_good` is called after all waiting, right before the send. Cancel-safe.
+/// [`File::truncate_preserving_sent`]. `is_good` is called after all waiting, right before the send. Cancel-safe.
 #[cfg(all(target_os = "linux", not(feature = "sim")))]
 pub async fn send_file(
     socket: &OwnedWriteHalf,

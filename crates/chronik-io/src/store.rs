@@ -144,7 +144,7 @@ impl StoreUrl {
         let Self::Directory(path) = self else {
             return false;
         };
-        std::path::absolute(directory).is_ok_and(|it| path.starts_with(it))
+        std::path::absolute(directory).is_ok_and(|absolute| path.starts_with(absolute))
     }
 
     /// Whether one of the two stores is inside the other. Only the URLs are compared.
@@ -171,7 +171,8 @@ impl FromStr for StoreUrl {
             return directory(rest.strip_prefix("localhost").unwrap_or(rest)).map(Self::Directory);
         }
         let mut clouds = [Cloud::S3, Cloud::Google, Cloud::Azure].into_iter();
-        let Some(cloud) = clouds.find(|it| scheme.eq_ignore_ascii_case(it.scheme())) else {
+        let Some(cloud) = clouds.find(|candidate| scheme.eq_ignore_ascii_case(candidate.scheme()))
+        else {
             let forms =
                 "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH";
             return Err(format!("must be {forms}"));

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_of_an_isolated_task_is_counted_and_costs_nothing_else() {
+    async fn a_panic_of_an_isolated_task_is_counted_and_not_propagated() {
         let (counted, count) = tokio::sync::oneshot::channel();
         let task = spawn_isolated(async { panic!("bad frame") }, || counted.send(()).unwrap());
         task.await.unwrap();

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_keeps_its_spaces_and_a_nul_that_is_no_utf_16() {
+    fn a_secret_keeps_its_spaces_and_a_single_nul_is_not_taken_for_utf_16() {
         assert_eq!(decode_secret(b" a b \n").unwrap(), " a b ");
         let stray = ["a b", "a ", " a", "a\nb"].map(has_stray_white_space);
         assert_eq!(stray, [false, true, true, true]);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn mixed_and_cut_encodings_are_refused_with_their_line() {
+    fn mixed_or_truncated_encodings_are_rejected_with_the_line_number() {
         let error = |bytes: &[u8]| decode_config(bytes).unwrap_err().to_string();
         assert!(error(b"a=1\nb\0=\0\n\0").starts_with("line 2 is not UTF-8"));
         assert!(error(b"\xff\xfea\0\n\0b").starts_with("line 2 is not UTF-16"));

@@ -137,12 +137,12 @@ impl Batches {
 
     /// Writes the assigned fields into a copy of one batch's header. The CRC does not cover the base offset and leader
     /// epoch, so it is recomputed only if a timestamp is set.
-    pub(crate) fn placed(batch: &Bytes, place: Assignment) -> Self {
+    pub(crate) fn placed(batch: &Bytes, assignment: Assignment) -> Self {
         let mut head = BytesMut::from(&batch[..HEADER_BYTES]);
-        head[0..8].copy_from_slice(&place.base_offset.get().to_be_bytes());
-        head[12..16].copy_from_slice(&place.leader_epoch.get().to_be_bytes());
+        head[0..8].copy_from_slice(&assignment.base_offset.get().to_be_bytes());
+        head[12..16].copy_from_slice(&assignment.leader_epoch.get().to_be_bytes());
         let rest = batch.slice(HEADER_BYTES..);
-        if let Some(now_millis) = place.stamp {
+        if let Some(now_millis) = assignment.stamp {
             head[22] |= 0x08;
             head[35..43].copy_from_slice(&now_millis.to_be_bytes());
             let crc = checksum_of(&[&head[ATTRIBUTES_AT..], &rest]);
@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_that_is_placed_and_stamped_keeps_a_fitting_checksum() {
+    fn assigning_the_offset_epoch_and_timestamp_keeps_the_checksum_valid() {
         let mut batch = vec![0; HEADER_BYTES + 9];
         batch[8..12].copy_from_slice(&58_i32.to_be_bytes());
         batch[16] = 2;

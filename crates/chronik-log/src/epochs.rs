@@ -53,16 +53,16 @@ impl LeaderEpochs {
     /// with the start offset of the first known epoch.
     pub(crate) fn end_of(
         &self,
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
         log_end: Offset,
     ) -> Option<(LeaderEpoch, Offset)> {
-        if self.latest() == Some(asked) {
-            return Some((asked, log_end));
+        if self.latest() == Some(requested) {
+            return Some((requested, log_end));
         }
-        let after = self.entries.partition_point(|entry| entry.0 <= asked);
+        let after = self.entries.partition_point(|entry| entry.0 <= requested);
         let next = self.entries.get(after)?;
         let found = self.entries[..after].last();
-        Some((found.map_or(asked, |found| found.0), next.1))
+        Some((found.map_or(requested, |found| found.0), next.1))
     }
 
     /// The epoch of the record at `offset`.
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_epoch_without_a_record_gives_way_to_an_earlier_one_with_records() {
+    fn a_later_epoch_without_records_is_replaced_by_an_earlier_one_with_records() {
         let mut led = epochs(&[(1, 0), (4, 10)]);
         assert!(led.assign(LeaderEpoch::new(3), Offset::new(10)));
         assert_eq!(led, epochs(&[(1, 0), (3, 10)]));

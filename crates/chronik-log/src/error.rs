@@ -45,7 +45,7 @@ impl FileError {
 
     /// Whether the device itself failed. Other errors do not indicate corruption, and may be transient.
     #[must_use]
-    pub fn is_of_device(&self) -> bool {
+    pub fn is_device_failure(&self) -> bool {
         chronik_io::is_device_error(&self.source)
     }
 }
@@ -67,7 +67,7 @@ pub(crate) fn is_immutable(error: &std::io::Error) -> bool {
 }
 
 /// Tolerates a failure to delete an obsolete file. The failure is logged, and the next start retries the deletion.
-pub(crate) fn unless_refused(deleted: Result<(), FileError>) -> Result<(), FileError> {
+pub(crate) fn tolerate_failed_deletion(deleted: Result<(), FileError>) -> Result<(), FileError> {
     match deleted {
         Err(error) if chronik_io::fs::log_refused_deletion(&error.path, &error.source) => Ok(()),
         deleted => deleted,

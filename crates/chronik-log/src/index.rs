@@ -129,7 +129,7 @@ impl<E: Entry> Index<E> {
     /// Opens an existing file without validating its entries. Only the last entry is read.
     pub(crate) fn open(disk: &dyn Disk, path: PathBuf) -> Result<Self, FileError> {
         let mut index = Self::empty(path);
-        if let Some(file) = open_if_there(disk, &index.path, OpenMode::Read)? {
+        if let Some(file) = open_if_exists(disk, &index.path, OpenMode::Read)? {
             let len = file
                 .len()
                 .map_err(|e| FileError::new("get the size of", &index.path, e))?;
@@ -229,9 +229,9 @@ impl<E: Entry> Index<E> {
     pub(crate) fn retain_checked(
         &mut self,
         disk: &dyn Disk,
-        holds: impl Fn(&E) -> bool,
+        predicate: impl Fn(&E) -> bool,
     ) -> Result<(), FileError> {
-        let Some(file) = open_if_there(disk, &self.path, OpenMode::ReadWrite)? else {
+        let Some(file) = open_if_exists(disk, &self.path, OpenMode::ReadWrite)? else {
             return Ok(());
         };
         let failed = |e| FileError::new("read", &self.path, e);
@@ -240,7 +240,7 @@ impl<E: Entry> Index<E> {
         let bytes = bytes.map_err(failed)?;
         (self.last, self.written) = (None, 0);
         for entry in bytes.chunks_exact(E::BYTES).map(E::read) {
-            if !holds(&entry) || self.last.is_some_and(|last| last.key() >= entry.key()) {
+            if !predicate(&entry) || self.last.is_some_and(|last| last.key() >= entry.key()) {
                 break;
             }
             self.last = Some(entry);
@@ -259,7 +259,7 @@ impl<E: Entry> Index<E> {
     /// All entries that the file still has, and the tail.
     pub(crate) fn entries(&self, disk: &dyn Disk) -> Result<Vec<E>, FileError> {
         let len = usize::try_from(self.written * E::BYTES as u64).unwrap_or(0);
-        let file = open_if_there(disk, &self.path, OpenMode::Read)?;
+        let file = open_if_exists(disk, &self.path, OpenMode::Read)?;
         let bytes = file.map(|file| read_up_to(&*file, 0, len)).transpose();
         let bytes = bytes.map_err(|e| FileError::new("read", &self.path, e))?;
         let bytes = bytes.unwrap_or_default();
@@ -269,7 +269,7 @@ impl<E: Entry> Index<E> {
 
     /// Empties the file, and keeps `entries` in memory for the next flush.
     pub(crate) fn replace(&mut self, disk: &dyn Disk, entries: Vec<E>) -> Result<(), FileError> {
-        if let Some(file) = open_if_there(disk, &self.path, OpenMode::ReadWrite)? {
+        if let Some(file) = open_if_exists(disk, &self.path, OpenMode::ReadWrite)? {
             file.set_len(0)
                 .map_err(|e| FileError::new("truncate", &self.path, e))?;
         }
@@ -279,8 +279,8 @@ impl<E: Entry> Index<E> {
     }
 
     /// The last entry in the tail that satisfies `predicate`, which must be true for a prefix of the entries.
-    pub(crate) fn last_in_tail(&self, holds: impl Fn(&E) -> bool) -> Option<E> {
-        let count = self.tail.partition_point(holds);
+    pub(crate) fn last_in_tail(&self, predicate: impl Fn(&E) -> bool) -> Option<E> {
+        let count = self.tail.partition_point(predicate);
         count
             .checked_sub(1)
             .and_then(|at| self.tail.get(at).copied())
@@ -299,14 +299,14 @@ impl<E: Entry> Index<E> {
     pub(crate) fn last_where(
         &self,
         disk: &dyn Disk,
-        holds: impl Fn(&E) -> bool,
+        predicate: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, FileError> {
         // Startup searches for the end of every segment. Checking the cached last entry first avoids reading each index
         // file.
-        let last = self.last.filter(&holds);
-        match last.or_else(|| self.last_in_tail(&holds)) {
+        let last = self.last.filter(&predicate);
+        match last.or_else(|| self.last_in_tail(&predicate)) {
             Some(entry) => Ok(Some(entry)),
-            None => self.written_part().last_where(disk, holds),
+            None => self.written_part().last_where(disk, predicate),
         }
     }
 
@@ -314,17 +314,17 @@ impl<E: Entry> Index<E> {
     pub(crate) fn first_where_not(
         &self,
         disk: &dyn Disk,
-        holds: impl Fn(&E) -> bool,
+        predicate: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, FileError> {
-        if let Some(file) = open_if_there(disk, &self.path, OpenMode::Read)? {
+        if let Some(file) = open_if_exists(disk, &self.path, OpenMode::Read)? {
             let written = self.written_part();
-            let before = written.search(&*file, &holds)?;
+            let before = written.search(&*file, &predicate)?;
             let at = before.map_or(0, |(at, _)| at + 1);
             if at < self.written {
                 return written.entry_at(&*file, at);
             }
         }
-        let at = self.tail.partition_point(holds);
+        let at = self.tail.partition_point(predicate);
         Ok(self.tail.get(at).copied())
     }
 
@@ -332,20 +332,20 @@ impl<E: Entry> Index<E> {
     pub(crate) fn retain_prefix(
         &mut self,
         disk: &dyn Disk,
-        holds: impl Fn(&E) -> bool,
+        predicate: impl Fn(&E) -> bool,
     ) -> Result<(), FileError> {
-        let in_tail = self.tail.partition_point(&holds);
+        let in_tail = self.tail.partition_point(&predicate);
         self.tail.truncate(in_tail);
         if in_tail > 0 {
             self.last = self.tail.last().copied();
             return Ok(());
         }
         self.last = None;
-        let Some(file) = open_if_there(disk, &self.path, OpenMode::ReadWrite)? else {
+        let Some(file) = open_if_exists(disk, &self.path, OpenMode::ReadWrite)? else {
             self.written = 0;
             return Ok(());
         };
-        let found = self.written_part().search(&*file, holds)?;
+        let found = self.written_part().search(&*file, predicate)?;
         self.last = found.map(|(_, entry)| entry);
         self.written = found.map_or(0, |(at, _)| at + 1);
         let cut = |e| FileError::new("truncate", &self.path, e);
@@ -372,28 +372,28 @@ impl<E: Entry> WrittenPart<E> {
     pub(crate) fn last_where(
         &self,
         disk: &dyn Disk,
-        holds: impl Fn(&E) -> bool,
+        predicate: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, FileError> {
         if self.entries == 0 {
             return Ok(None);
         }
-        let Some(file) = open_if_there(disk, &self.path, OpenMode::Read)? else {
+        let Some(file) = open_if_exists(disk, &self.path, OpenMode::Read)? else {
             return Ok(None);
         };
-        Ok(self.search(&*file, holds)?.map(|(_, entry)| entry))
+        Ok(self.search(&*file, predicate)?.map(|(_, entry)| entry))
     }
 
     fn search(
         &self,
         file: &dyn File,
-        holds: impl Fn(&E) -> bool,
+        predicate: impl Fn(&E) -> bool,
     ) -> Result<Option<(u64, E)>, FileError> {
         let (mut low, mut high) = (0, self.entries);
         let mut found = None;
         while low < high {
             let middle = low + (high - low) / 2;
             match self.entry_at(file, middle)? {
-                Some(entry) if holds(&entry) => {
+                Some(entry) if predicate(&entry) => {
                     found = Some((middle, entry));
                     low = middle + 1;
                 }
@@ -411,7 +411,7 @@ impl<E: Entry> WrittenPart<E> {
 }
 
 /// Opens a file. Returns `None` if it does not exist.
-pub(crate) fn open_if_there(
+pub(crate) fn open_if_exists(
     disk: &dyn Disk,
     path: &Path,
     mode: OpenMode,

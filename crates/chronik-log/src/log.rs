@@ -70,7 +70,7 @@ pub(crate) use old_log::find_old_logs;
 pub use read::cursor::ReadCursor;
 pub use read::{LogRead, region::FileRegion};
 pub use recover::Loss;
-pub(crate) use recover::{Failed, Found, dir_name_of, is_partition_dir};
+pub(crate) use recover::{Failed, RecoveryPlan, dir_name_of, is_partition_dir};
 pub use retention::{DeletedSegment, NextDeletion, Retained};
 pub use scrub::SegmentScrub;
 use segment::Segment;
@@ -250,8 +250,8 @@ impl PartitionLog {
     /// Whether the journal is nearly full while the housekeeper finishes a checkpoint or prepares a file. All appends
     /// stop when the journal is full, so callers should postpone appends that can wait.
     #[must_use]
-    pub fn is_journal_short_of_room(&self) -> bool {
-        self.shared.housekeeper.is_busy() && self.shared.journal.files.is_short_of_room()
+    pub fn is_journal_low_on_space(&self) -> bool {
+        self.shared.housekeeper.is_busy() && self.shared.journal.files.is_low_on_space()
     }
 
     /// Whether appends of any log of this node wait for their sync.

@@ -467,7 +467,7 @@ impl LogManager {
     /// The duration so far of the journal's current write. A hung disk returns no error, so this is how it is detected.
     #[must_use]
     pub fn writing_for(&self) -> Option<Duration> {
-        let began = self.shared.stats.window_began()?;
+        let began = self.shared.stats.oldest_commit_began()?;
         Some(self.shared.env.clock.now().since(began))
     }
 

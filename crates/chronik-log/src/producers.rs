@@ -251,13 +251,13 @@ impl Producers {
     }
 
     /// Sets the last write time of every producer to `time`. Used for a snapshot that does not store those times.
-    pub(crate) fn all_seen(&mut self, time: i64) {
+    pub(crate) fn set_all_last_seen(&mut self, time: i64) {
         self.update(|_| true, |known| known.seen = time);
         self.seen_min = time;
     }
 
     /// Lowers the last write times that lie in the future to `now`. Used after a snapshot is loaded.
-    pub(crate) fn limit_seen(&mut self, now: i64) {
+    pub(crate) fn clamp_last_seen(&mut self, now: i64) {
         self.update(|known| known.seen > now, |known| known.seen = now);
         self.seen_min = self.seen_min.min(now);
     }
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_batch_of_the_last_five_is_answered_with_its_first_offsets() {
+    fn a_retry_of_one_of_the_last_five_batches_gets_its_original_offsets() {
         let mut producers = Producers::default();
         for n in 0..6 {
             assert_eq!(
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn sequences_go_on_at_zero_after_the_greatest_int() {
+    fn sequences_wrap_to_zero_after_i32_max() {
         let mut producers = Producers::default();
         producers.note(&header(0, i32::MAX - 1, 3, 0), None, 0);
         assert_eq!(append(&mut producers, &header(0, 1, 1, 3)), Relation::Next);
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_producers_expire_unless_a_transaction_is_open() {
+    fn idle_producers_expire_unless_a_transaction_is_open() {
         let mut producers = Producers::default();
         producers.note(&header(0, 0, 1, 0), None, 5);
         producers.expire(5);

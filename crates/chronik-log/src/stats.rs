@@ -14,7 +14,7 @@ pub const SYNC_MICROS_BOUNDS: [u64; 12] = [
 /// The counters that the logs and tasks update while they run.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
-    windows: AtomicU64,
+    journal_commits: AtomicU64,
     records: AtomicU64,
     journal_bytes: AtomicU64,
     sync_micros: AtomicU64,
@@ -40,7 +40,7 @@ pub(crate) struct Counters {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LogStats {
     /// Commits of the journal, each with one sync.
-    pub windows: u64,
+    pub journal_commits: u64,
     /// Operations in the journal's commits.
     pub records: u64,
     /// Bytes written to the journal.
@@ -93,7 +93,7 @@ pub struct LogStats {
 
 impl Counters {
     /// Records the start of a journal commit; [`Self::end_commit`] records its end.
-    pub(crate) fn begin_window(&self, now: Instant) {
+    pub(crate) fn begin_commit(&self, now: Instant) {
         let began = now.as_nanos().max(1);
         self.commit_began.store(began, Ordering::Relaxed);
     }
@@ -105,16 +105,16 @@ impl Counters {
     }
 
     /// When the oldest commit in progress began, in the journal or in segments.
-    pub(crate) fn window_began(&self) -> Option<Instant> {
+    pub(crate) fn oldest_commit_began(&self) -> Option<Instant> {
         let both = [&self.commit_began, &self.bypass_began].map(|at| at.load(Ordering::Relaxed));
         let oldest = both.into_iter().filter(|began| *began > 0).min();
         oldest.map(Instant::from_nanos)
     }
 
-    pub(crate) fn window(&self, bytes: u64, records: u64, took: Duration) {
+    pub(crate) fn end_commit(&self, bytes: u64, records: u64, took: Duration) {
         self.commit_began.store(0, Ordering::Relaxed);
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        self.windows.fetch_add(1, Ordering::Relaxed);
+        self.journal_commits.fetch_add(1, Ordering::Relaxed);
         self.records.fetch_add(records, Ordering::Relaxed);
         self.journal_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.sync_micros.fetch_add(micros, Ordering::Relaxed);
@@ -125,7 +125,7 @@ impl Counters {
     /// The number of the journal's commits, and the time that they took.
     pub(crate) fn commits(&self) -> (u64, Duration) {
         (
-            self.windows.load(Ordering::Relaxed),
+            self.journal_commits.load(Ordering::Relaxed),
             Duration::from_micros(self.sync_micros.load(Ordering::Relaxed)),
         )
     }
@@ -133,7 +133,7 @@ impl Counters {
     pub(crate) fn read(&self) -> LogStats {
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         LogStats {
-            windows: get(&self.windows),
+            journal_commits: get(&self.journal_commits),
             records: get(&self.records),
             journal_bytes: get(&self.journal_bytes),
             bypassed_bytes: get(&self.bypassed_bytes),

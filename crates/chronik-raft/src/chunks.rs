@@ -83,15 +83,15 @@ impl<'a> Chunk<'a> {
 
 /// Encodes the response to a chunk. A vote in it means that the snapshot is installed, or that the receiver does not
 /// accept it from this leader.
-pub(crate) fn encode_answer(vote: Option<&Vote>) -> Bytes {
+pub(crate) fn encode_chunk_response(vote: Option<&Vote>) -> Bytes {
     let mut w = Writer::default();
     w.u8(rpc::VERSION);
     w.option(vote, wire::write_vote);
     w.bytes.into()
 }
 
-pub(crate) fn decode_answer(body: &[u8]) -> Result<Option<Vote>, DecodeError> {
-    let mut r = rpc::answer(body)?;
+pub(crate) fn decode_chunk_response(body: &[u8]) -> Result<Option<Vote>, DecodeError> {
+    let mut r = rpc::response_body(body)?;
     let vote = r.option(wire::read_vote)?;
     r.end()?;
     Ok(vote)
@@ -110,12 +110,12 @@ impl Assembly {
             content,
         } = chunk;
         if head.image_len > IMAGE_BYTES_MAX {
-            return Err(RpcError::OutOfPlace("the snapshot is too large"));
+            return Err(RpcError::UnexpectedChunk("the snapshot is too large"));
         }
         let term = |head: &Head| head.vote.leader_id.term;
         let present = self.0.as_ref().map(|(present, _)| term(present));
         if present > Some(term(head)) {
-            return Err(RpcError::OutOfPlace(
+            return Err(RpcError::UnexpectedChunk(
                 "a newer leader is sending a different snapshot",
             ));
         }
@@ -125,7 +125,7 @@ impl Assembly {
         let image = match &mut self.0 {
             Some((present, image)) if *present == *head && image.len() as u64 == *offset => image,
             _ => {
-                return Err(RpcError::OutOfPlace(
+                return Err(RpcError::UnexpectedChunk(
                     "the chunk does not start where the previous one ended",
                 ));
             }
@@ -179,8 +179,8 @@ mod tests {
         to.take(&Chunk::decode(&body).expect("it reads back"))
     }
 
-    fn is_out_of_place(result: &Result<Option<Bytes>, RpcError>) -> bool {
-        matches!(result, Err(RpcError::OutOfPlace(_)))
+    fn is_unexpected_chunk(result: &Result<Option<Bytes>, RpcError>) -> bool {
+        matches!(result, Err(RpcError::UnexpectedChunk(_)))
     }
 
     #[test]
@@ -190,32 +190,32 @@ mod tests {
         assert_eq!(send(&mut assembly, &head, 9..18), Ok(None));
         let whole = send(&mut assembly, &head, 18..IMAGE.len());
         assert_eq!(whole, Ok(Some(Bytes::from_static(IMAGE))));
-        assert!(is_out_of_place(&send(&mut assembly, &head, 9..18)));
+        assert!(is_unexpected_chunk(&send(&mut assembly, &head, 9..18)));
     }
 
     #[test]
-    fn what_does_not_go_on_is_refused_and_its_sender_begins_anew() {
+    fn an_out_of_order_chunk_is_rejected_and_a_transfer_can_restart() {
         let (mut assembly, first) = (Assembly::default(), head(2, 7, IMAGE));
-        assert!(is_out_of_place(&send(&mut assembly, &first, 9..18)));
+        assert!(is_unexpected_chunk(&send(&mut assembly, &first, 9..18)));
         assert_eq!(send(&mut assembly, &first, 0..9), Ok(None));
         // A chunk was lost, was sent twice, or belongs to another snapshot.
-        assert!(is_out_of_place(&send(&mut assembly, &first, 10..18)));
-        assert!(is_out_of_place(&send(&mut assembly, &first, 8..18)));
+        assert!(is_unexpected_chunk(&send(&mut assembly, &first, 10..18)));
+        assert!(is_unexpected_chunk(&send(&mut assembly, &first, 8..18)));
         let second = head(2, 8, IMAGE);
-        assert!(is_out_of_place(&send(&mut assembly, &second, 9..18)));
+        assert!(is_unexpected_chunk(&send(&mut assembly, &second, 9..18)));
         // A chunk at offset 0 replaces the transfer in progress.
         assert_eq!(send(&mut assembly, &second, 0..9), Ok(None));
-        assert!(is_out_of_place(&send(&mut assembly, &first, 9..18)));
+        assert!(is_unexpected_chunk(&send(&mut assembly, &first, 9..18)));
         let whole = send(&mut assembly, &second, 9..IMAGE.len());
         assert_eq!(whole, Ok(Some(Bytes::from_static(IMAGE))));
     }
 
     #[test]
-    fn a_leader_of_an_earlier_term_takes_nobodys_place() {
+    fn a_leader_of_an_earlier_term_does_not_displace_a_transfer_in_progress() {
         let (mut assembly, later) = (Assembly::default(), head(3, 7, IMAGE));
         assert_eq!(send(&mut assembly, &later, 0..9), Ok(None));
         let earlier = head(2, 9, IMAGE);
-        assert!(is_out_of_place(&send(&mut assembly, &earlier, 0..9)));
+        assert!(is_unexpected_chunk(&send(&mut assembly, &earlier, 0..9)));
         assert!(send(&mut assembly, &later, 9..IMAGE.len()).is_ok_and(|whole| whole.is_some()));
     }
 
@@ -231,14 +231,17 @@ mod tests {
             image_len: IMAGE_BYTES_MAX + 1,
             ..head(2, 7, IMAGE)
         };
-        assert!(is_out_of_place(&send(&mut assembly, &long, 0..9)));
+        assert!(is_unexpected_chunk(&send(&mut assembly, &long, 0..9)));
     }
 
     #[test]
-    fn answers_read_back() {
+    fn chunk_responses_read_back() {
         let vote = head(4, 1, IMAGE).vote;
         for vote in [None, Some(vote)] {
-            assert_eq!(decode_answer(&encode_answer(vote.as_ref())), Ok(vote));
+            assert_eq!(
+                decode_chunk_response(&encode_chunk_response(vote.as_ref())),
+                Ok(vote)
+            );
         }
     }
 }

@@ -145,9 +145,9 @@ pub enum RpcError {
     /// The request cannot be decoded.
     Malformed(DecodeError),
     /// A snapshot chunk is not the expected one, for the given reason. Its sender starts the transfer again.
-    OutOfPlace(&'static str),
+    UnexpectedChunk(&'static str),
     /// The sender's log lacks committed entries, or has different entries at their indexes.
-    OtherHistory,
+    DivergedHistory,
     /// The node is stopping.
     Stopped,
 }
@@ -157,8 +157,10 @@ impl fmt::Display for RpcError {
         match self {
             Self::Misdirected(why) => write!(f, "misdirected message: {why}"),
             Self::Malformed(error) => write!(f, "malformed message: {error}"),
-            Self::OtherHistory => f.write_str("the sender's metadata log lacks committed entries"),
-            Self::OutOfPlace(why) => write!(f, "unexpected snapshot chunk: {why}"),
+            Self::DivergedHistory => {
+                f.write_str("the sender's metadata log lacks committed entries")
+            }
+            Self::UnexpectedChunk(why) => write!(f, "unexpected snapshot chunk: {why}"),
             Self::Stopped => f.write_str("the node is shutting down"),
         }
     }

@@ -91,12 +91,12 @@ pub(crate) struct Peer {
 
 impl Network {
     /// Whether a member responds at all, even if later than the heartbeat timeout.
-    pub(crate) async fn is_there(&self, to: Member, address: &Address) -> bool {
-        let (class, nothing) = (RpcClass::Heartbeat, rpc::encode_forgotten(None));
+    pub(crate) async fn responds(&self, to: Member, address: &Address) -> bool {
+        let (class, nothing) = (RpcClass::Heartbeat, rpc::encode_lost_entries(None));
         let peer = self.peer(to, address, class);
         let asked = peer.call(
             class,
-            RpcKind::Forgotten,
+            RpcKind::LostEntries,
             &nothing,
             self.timing.append_timeout,
         );
@@ -287,7 +287,7 @@ impl Peer {
         match now.filter(&contradicts) {
             None => Ok(()),
             Some(had) if before.as_ref().is_some_and(&contradicts) => {
-                Err(self.forgotten(had).await)
+                Err(self.report_lost_entries(had).await)
             }
             // The response is only outdated. It is still hidden from openraft, which would conclude that the member's
             // log has lost entries.
@@ -298,23 +298,23 @@ impl Peer {
     }
 
     /// Sends a member the last entry that it had acknowledged, and treats the member as unreachable.
-    async fn forgotten(&self, had: LogId) -> RPCError<TypeConfig> {
+    async fn report_lost_entries(&self, had: LogId) -> RPCError<TypeConfig> {
         let to = self.to;
         tracing::error!(event = "member_lost_entries", member = %to, "a quorum member lost metadata log entries that it had acknowledged; its data directory is a stale copy, and it is treated as unreachable");
-        let told = self.call(
+        let notified = self.call(
             RpcClass::Heartbeat,
-            RpcKind::Forgotten,
-            &rpc::encode_forgotten(Some(&had)),
+            RpcKind::LostEntries,
+            &rpc::encode_lost_entries(Some(&had)),
             self.network.timing.election_max,
         );
         // The member's process exits on this request, without responding.
-        let _ = told.await;
+        let _ = notified.await;
         unreachable(&TransportError::Unreachable(format!(
             "{to} runs on a stale copy of its data directory"
         )))
     }
 
-    async fn ask_vote(
+    async fn request_vote(
         &self,
         kind: RpcKind,
         request: &VoteRequest<TypeConfig>,
@@ -344,7 +344,7 @@ impl Peer {
             let body = head.encode(offset, content);
             let (class, kind) = (RpcClass::Snapshot, RpcKind::SnapshotChunk);
             let answer = self.call(class, kind, &body, timeout).await?;
-            if let Some(voted) = chunks::decode_answer(&answer).map_err(malformed)? {
+            if let Some(voted) = chunks::decode_chunk_response(&answer).map_err(malformed)? {
                 if voted == vote {
                     self.acknowledge(vote, upto, upto);
                 }
@@ -409,7 +409,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         } else {
             self.network.timing.append_timeout
         };
-        self.ask_vote(RpcKind::Vote, &request, timeout).await
+        self.request_vote(RpcKind::Vote, &request, timeout).await
     }
 
     async fn pre_vote(
@@ -425,7 +425,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 "this node has just voted",
             )));
         }
-        self.ask_vote(RpcKind::PreVote, &request, option.soft_ttl())
+        self.request_vote(RpcKind::PreVote, &request, option.soft_ttl())
             .await
     }
 
@@ -500,9 +500,9 @@ mod tests {
 
     /// A transport that records the requests, and fails each of them.
     #[derive(Debug, Default)]
-    struct Ear(Mutex<Vec<RpcKind>>);
+    struct RecordingTransport(Mutex<Vec<RpcKind>>);
 
-    impl Transport for Ear {
+    impl Transport for RecordingTransport {
         fn call(
             &self,
             _to: &Member,
@@ -518,9 +518,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_lacks_what_it_had_is_unreachable_and_told_so() {
-        let ear = Arc::<Ear>::default();
-        let peer = member_2(Arc::<Ear>::clone(&ear), RpcClass::Append);
+    async fn a_member_that_lost_acknowledged_entries_is_notified_and_treated_as_unreachable() {
+        let recorder = Arc::<RecordingTransport>::default();
+        let peer = member_2(
+            Arc::<RecordingTransport>::clone(&recorder),
+            RpcClass::Append,
+        );
         let entry = |index| Some(wire::log_id(1, index));
         let (leader, later) = (Vote::new(1, Member::from(1)), Vote::new(2, Member::from(1)));
         peer.acknowledge(leader, entry(6), entry(5));
@@ -536,7 +539,7 @@ mod tests {
                 .await
                 .is_ok()
         );
-        assert!(ear.0.lock().is_empty());
+        assert!(recorder.0.lock().is_empty());
         assert!(peer.check_last(entry(4), entry(5)).await.is_err());
         assert!(
             peer.check_lacking(later, entry(5), peer.acknowledged(Some(later)))
@@ -548,7 +551,7 @@ mod tests {
                 .await
                 .is_err()
         );
-        assert_eq!(*ear.0.lock(), [RpcKind::Forgotten; 3]);
+        assert_eq!(*recorder.0.lock(), [RpcKind::LostEntries; 3]);
     }
 
     /// A transport that records the requests, and responds late, as a member with an empty log.
@@ -595,7 +598,7 @@ mod tests {
         let (appended, voted, ()) = tokio::join!(
             biased;
             peer.append(&heartbeat),
-            peer.ask_vote(RpcKind::Vote, &ballot, Duration::from_secs(60)),
+            peer.request_vote(RpcKind::Vote, &ballot, Duration::from_secs(60)),
             async { peer.acknowledge(vote, entry, entry) },
         );
         assert!(appended.is_err() && voted.is_err());
@@ -603,6 +606,6 @@ mod tests {
 
         // The same response to a request that was sent after the acknowledgement means that entries were lost.
         assert!(peer.append(&heartbeat).await.is_err());
-        assert_eq!(slow.0.lock().last(), Some(&RpcKind::Forgotten));
+        assert_eq!(slow.0.lock().last(), Some(&RpcKind::LostEntries));
     }
 }

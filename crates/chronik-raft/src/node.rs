@@ -165,7 +165,7 @@ impl RaftNode {
         let mut log = LogStore::open(&env, options.dir.clone(), options.segment_bytes).await?;
         let (snapshots, newest) = SnapshotStore::open(env.clone(), options.dir.clone()).await?;
         let covered = newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
-        log.go_on_behind(&options.dir, covered).await?;
+        log.continue_after_snapshot(&options.dir, covered).await?;
         let machine = StateMachine::new(snapshots, newest)
             .map_err(|error| RaftStartError::Refused(error.to_string()))?;
         let image = machine.publisher().image();
@@ -201,7 +201,7 @@ impl RaftNode {
             &log.progress(),
             contact.clone(),
             stopping.clone(),
-            unanswered::make_way(network.clone(), raft.clone()),
+            unanswered::pause_heartbeats_without_majority(network.clone(), raft.clone()),
         );
         let node = Self {
             inner: Arc::new(Inner {
@@ -435,16 +435,21 @@ impl RaftNode {
             let cluster_id = *self.inner.cluster_id.lock();
             let (from, history, body) = Envelope::open(&message, &self.inner.member, cluster_id)?;
             if self.fork_with(from, history).is_some()
-                && !matches!(kind, RpcKind::History | RpcKind::Forgotten)
+                && !matches!(kind, RpcKind::History | RpcKind::LostEntries)
             {
-                return Err(RpcError::OtherHistory);
+                return Err(RpcError::DivergedHistory);
             }
             tracing::trace!(target: "chronik::raft", %from, ?kind, bytes = body.len());
-            self.seeded(self.answer(from, kind, body)).await
+            self.seeded(self.dispatch_rpc(from, kind, body)).await
         })
     }
 
-    async fn answer(&self, from: Member, kind: RpcKind, body: &[u8]) -> Result<Bytes, RpcError> {
+    async fn dispatch_rpc(
+        &self,
+        from: Member,
+        kind: RpcKind,
+        body: &[u8],
+    ) -> Result<Bytes, RpcError> {
         let raft = &self.inner.raft;
         let malformed = RpcError::Malformed;
         match kind {
@@ -489,9 +494,9 @@ impl RaftNode {
                     .map_err(|_| RpcError::Stopped)?;
                 Ok(rpc::encode_transfer_response(&response))
             }
-            RpcKind::Forgotten => {
-                let had = rpc::decode_forgotten(body).map_err(malformed)?;
-                self.end_if_forgotten(had.map(|id| LogIndex::new(id.index)))
+            RpcKind::LostEntries => {
+                let had = rpc::decode_lost_entries(body).map_err(malformed)?;
+                self.exit_if_entries_lost(had.map(|id| LogIndex::new(id.index)))
                     .await;
                 Ok(Bytes::new())
             }
@@ -503,7 +508,7 @@ impl RaftNode {
         let chunk = Chunk::decode(body).map_err(RpcError::Malformed)?;
         let whole = self.assembly().take(&chunk)?;
         let Some(image) = whole else {
-            return Ok(chunks::encode_answer(None));
+            return Ok(chunks::encode_chunk_response(None));
         };
         let vote = chunk.head.vote;
         let snapshot = Snapshot {
@@ -512,7 +517,7 @@ impl RaftNode {
         };
         let installed = self.inner.raft.install_full_snapshot(vote, snapshot).await;
         let response = installed.map_err(|_| RpcError::Stopped)?;
-        Ok(chunks::encode_answer(Some(&response.vote)))
+        Ok(chunks::encode_chunk_response(Some(&response.vote)))
     }
 
     fn assembly(&self) -> MutexGuard<'_, Assembly> {
@@ -520,7 +525,7 @@ impl RaftNode {
     }
 
     /// Stops this member if its log has lost an acknowledged entry, because it may have lost a vote too.
-    async fn end_if_forgotten(&self, had: Option<LogIndex>) {
+    async fn exit_if_entries_lost(&self, had: Option<LogIndex>) {
         let last = self.metrics().last_log;
         let Some(had) = had.filter(|had| last < Some(*had)) else {
             return;

@@ -40,7 +40,7 @@ pub enum RpcKind {
     TransferLeader,
     /// Notifies a member of an entry that it had acknowledged and no longer has. Without an entry, the request is a
     /// probe, and the member just responds.
-    Forgotten,
+    LostEntries,
     /// A part of a snapshot.
     SnapshotChunk,
     /// Requests a member's history, and whether it leads a majority. Used from level 21.
@@ -54,7 +54,7 @@ impl RpcKind {
         Self::Vote,
         Self::PreVote,
         Self::TransferLeader,
-        Self::Forgotten,
+        Self::LostEntries,
         Self::SnapshotChunk,
         Self::History,
     ];
@@ -67,7 +67,7 @@ impl RpcKind {
             Self::Vote => 1,
             Self::PreVote => 2,
             Self::TransferLeader => 4,
-            Self::Forgotten => 5,
+            Self::LostEntries => 5,
             Self::SnapshotChunk => 6,
             Self::History => 7,
         }
@@ -211,7 +211,7 @@ pub(crate) fn encode_append_response(response: &AppendResponse) -> Bytes {
 }
 
 pub(crate) fn decode_append_response(body: &[u8]) -> Result<AppendResponse, DecodeError> {
-    let mut r = answer(body)?;
+    let mut r = response_body(body)?;
     let response = match r.u8()? {
         0 => AppendResponse::Success,
         // Code 1 stands for a partial success, which no release has sent.
@@ -265,7 +265,7 @@ pub(crate) fn encode_vote_response(response: &VoteResponse<TypeConfig>) -> Bytes
 }
 
 pub(crate) fn decode_vote_response(body: &[u8]) -> Result<VoteResponse<TypeConfig>, DecodeError> {
-    let mut r = answer(body)?;
+    let mut r = response_body(body)?;
     let vote = wire::read_vote(&mut r)?;
     let granted = r.bool()?;
     let last = wire::read_optional_log_id(&mut r)?;
@@ -314,7 +314,7 @@ pub(crate) fn encode_transfer_response(response: &TransferLeaderResponse<TypeCon
 pub(crate) fn decode_transfer_response(
     body: &[u8],
 ) -> Result<TransferLeaderResponse<TypeConfig>, DecodeError> {
-    let mut r = answer(body)?;
+    let mut r = response_body(body)?;
     let response = match r.u8()? {
         0 => Ok(()),
         1 => Err(TransferLeaderError::VoteChanged {
@@ -336,13 +336,13 @@ pub(crate) fn decode_transfer_response(
 }
 
 /// Encodes the last entry that a member is known to have had.
-pub(crate) fn encode_forgotten(had: Option<&LogId>) -> Vec<u8> {
+pub(crate) fn encode_lost_entries(had: Option<&LogId>) -> Vec<u8> {
     let mut w = Writer::default();
     wire::write_optional_log_id(&mut w, had);
     w.bytes
 }
 
-pub(crate) fn decode_forgotten(body: &[u8]) -> Result<Option<LogId>, DecodeError> {
+pub(crate) fn decode_lost_entries(body: &[u8]) -> Result<Option<LogId>, DecodeError> {
     let mut r = Reader::new(body);
     let had = wire::read_optional_log_id(&mut r)?;
     r.end()?;
@@ -358,14 +358,14 @@ pub(crate) fn encode_history_response(history: Option<&History>, leads_majority:
 }
 
 pub(crate) fn decode_history_response(body: &[u8]) -> Result<(Option<History>, bool), DecodeError> {
-    let mut r = answer(body)?;
+    let mut r = response_body(body)?;
     let response = (r.option(History::read)?, r.bool()?);
     r.end()?;
     Ok(response)
 }
 
 /// Checks the version of a response, and returns a reader of its body.
-pub(crate) fn answer(body: &[u8]) -> Result<Reader<'_>, DecodeError> {
+pub(crate) fn response_body(body: &[u8]) -> Result<Reader<'_>, DecodeError> {
     let mut r = Reader::new(body);
     let version = r.u8()?;
     if version > VERSION {

@@ -45,7 +45,7 @@ impl StateMachine {
             snapshot: Arc::default(),
         };
         if let Some((meta, bytes)) = snapshot {
-            machine.take_over(&meta, &bytes)?;
+            machine.load_snapshot(&meta, &bytes)?;
             *machine.newest() = Some((meta, bytes));
         }
         Ok(machine)
@@ -59,7 +59,7 @@ impl StateMachine {
         self.snapshot.lock()
     }
 
-    fn take_over(&mut self, meta: &SnapshotMeta, bytes: &SnapshotBytes) -> io::Result<()> {
+    fn load_snapshot(&mut self, meta: &SnapshotMeta, bytes: &SnapshotBytes) -> io::Result<()> {
         let image = MetadataImage::decode(bytes).map_err(|error| {
             io::Error::other(format!("cannot decode a metadata snapshot: {error}"))
         })?;
@@ -138,7 +138,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: SnapshotBytes,
     ) -> io::Result<()> {
         self.snapshots.save(meta, &snapshot).await?;
-        self.take_over(meta, &snapshot)?;
+        self.load_snapshot(meta, &snapshot)?;
         let (index, bytes) = (meta.last_log_id.map(|id| id.index), snapshot.len());
         tracing::info!(
             event = "metadata_snapshot_installed",
@@ -197,7 +197,7 @@ mod tests {
     use crate::wire::log_id;
 
     #[tokio::test]
-    async fn a_snapshot_that_was_long_in_the_making_does_not_hide_a_newer_one() {
+    async fn a_slowly_built_snapshot_does_not_replace_a_newer_installed_one() {
         let env = env(&disk(), no_exit());
         env.disk.create_dir_all(&dir()).expect("a new disk");
         let (snapshots, newest) = SnapshotStore::open(env, dir()).await.expect("opens");
@@ -210,7 +210,7 @@ mod tests {
             last_membership: StoredMembership::default(),
         };
         let installed = machine.install_snapshot(&meta, image.encode()).await;
-        installed.expect("it is one");
+        installed.expect("the snapshot is valid");
         builder.build_snapshot().await.expect("written");
         let newest = machine.get_current_snapshot().await.expect("readable");
         assert_eq!(newest.map(|snapshot| snapshot.meta), Some(meta));

@@ -108,11 +108,13 @@ impl Decoder {
     }
 
     async fn fetch(&self, key: &Key) -> Result<(Schema, usize), RegistryError> {
-        let usual = match key.part {
+        let default_subject = match key.part {
             Part::Key => format!("{}-key", key.topic),
             Part::Value => format!("{}-value", key.topic),
         };
-        self.registry.schema_of_record(key.id, &usual).await
+        self.registry
+            .schema_of_record(key.id, &default_subject)
+            .await
     }
 }
 

@@ -23,14 +23,14 @@ impl Registry {
     pub async fn schema_of_record(
         &self,
         id: SchemaId,
-        usual: &str,
+        default_subject: &str,
     ) -> Result<(Schema, usize), RegistryError> {
-        let (definition, mut subject) = self.schema(id, usual).await?;
+        let (definition, mut subject) = self.schema(id, default_subject).await?;
         if matches!(id, SchemaId::Guid(_)) && !definition.references.is_empty() {
             let contexts = self.contexts_of(id).await?;
             subject = contexts.first().map(|context| format!(":{context}:"));
         }
-        self.parse_sized(subject.as_deref().unwrap_or(usual), &definition)
+        self.parse_sized(subject.as_deref().unwrap_or(default_subject), &definition)
             .await
     }
 

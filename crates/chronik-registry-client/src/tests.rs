@@ -79,7 +79,7 @@ async fn decoded(decoder: &Decoder, record: Record<'_>) -> Result<String, String
 }
 
 #[tokio::test]
-async fn what_is_encoded_is_decoded_by_its_id_or_by_a_guid_in_a_header() {
+async fn an_encoded_value_is_decoded_by_its_id_or_by_a_guid_in_a_header() {
     let (registry, script) = orders();
     let json = r#"{"id":{"n":9007199254740993}}"#;
     let encoder = Encoder::new(&registry, "t-value", None, None)

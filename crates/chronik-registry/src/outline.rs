@@ -35,9 +35,9 @@ pub(crate) fn top_level_fields(schema: &Schema) -> Option<Vec<String>> {
 /// A digest that is equal for all spellings of the same schema. A lookup uses it to skip non-matching versions without
 /// parsing them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Shape(Option<[u8; 16]>);
+pub(crate) struct Fingerprint(Option<[u8; 16]>);
 
-impl Shape {
+impl Fingerprint {
     pub(crate) fn of(schema: &Schema) -> Self {
         if schema.format() == Format::Json {
             let sorted = serde_json::from_str::<serde_json::Value>(schema.canonical()).ok();
@@ -56,7 +56,7 @@ impl Shape {
     }
 
     pub(crate) fn excludes(self, other: Self) -> bool {
-        self.0.zip(other.0).is_some_and(|(one, other)| one != other)
+        self.0.zip(other.0).is_some_and(|(own, other)| own != other)
     }
 }
 

@@ -168,7 +168,7 @@ pub(crate) enum Change {
     MaxId(Arc<str>, i32),
     /// The context and id of a schema whose write lost a race in Redpanda. The id is not assigned again, because in a
     /// copy of the topic a valid record can look like such a write.
-    Void(Arc<str>, i32),
+    LostRace(Arc<str>, i32),
     Tombstone,
 }
 
@@ -217,7 +217,7 @@ pub(crate) fn decode(
     let has_lost = fields.seq.is_some_and(|seq| seq < offset);
     Ok(match decode_value(key.clone(), value) {
         Ok(Change::Schema(lost)) if has_lost => {
-            Some((key, Change::Void(lost.key.subject.context, lost.id)))
+            Some((key, Change::LostRace(lost.key.subject.context, lost.id)))
         }
         _ if has_lost => None,
         change => Some((key, change?)),

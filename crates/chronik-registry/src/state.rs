@@ -12,7 +12,7 @@ use imbl::{OrdMap, OrdSet};
 use serde_json::{Map, Value};
 
 use crate::content::{Content, Guid};
-use crate::outline::Shape;
+use crate::outline::Fingerprint;
 use crate::record::Key;
 use crate::settings::{Config, LEVEL_FIELD, Mode};
 use crate::subject::{GLOBAL_CONTEXT, Subject, VersionKey};
@@ -293,7 +293,7 @@ pub(crate) struct Version {
     /// Fields of the record that this release does not know.
     pub(crate) unknown: Map<String, Value>,
     /// Set when a lookup first parses the version.
-    pub(crate) shape: OnceLock<Shape>,
+    pub(crate) fingerprint: OnceLock<Fingerprint>,
 }
 
 impl Version {
@@ -313,7 +313,7 @@ impl Version {
             timestamp_ms,
             is_deleted: false,
             unknown: Map::new(),
-            shape: OnceLock::new(),
+            fingerprint: OnceLock::new(),
         }
     }
 

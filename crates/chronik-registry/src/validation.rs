@@ -53,17 +53,17 @@ impl State {
     /// Checks that the id belongs to the subject. The error is the message for the producer. The record name strategies
     /// parse the schema, which can take long.
     pub fn check_id(&self, id: SchemaId, usage: Usage<'_>) -> Result<(), String> {
-        self.member(id, usage).map(drop)
+        self.find_in_subject(id, usage).map(drop)
     }
 
     /// Like [`State::check_id`], but also returns the schema.
     pub fn source(&self, id: SchemaId, usage: Usage<'_>) -> Result<Source, String> {
-        let version = self.member(id, usage)?;
+        let version = self.find_in_subject(id, usage)?;
         let source = Parser::new(self).source(&version.key.subject.context, &version.content);
         source.map_err(|error| format!("schema {id} cannot be used: {}", error.message))
     }
 
-    fn member(&self, id: SchemaId, usage: Usage<'_>) -> Result<&Version, String> {
+    fn find_in_subject(&self, id: SchemaId, usage: Usage<'_>) -> Result<&Version, String> {
         let context = usage.context.map(context_name).transpose();
         let context = context.map_err(|error| error.message)?;
         let contexts = self.used_contexts().map(|other| &**other);

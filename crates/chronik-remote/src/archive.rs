@@ -33,7 +33,7 @@ pub(crate) const PAGES: &str = "pages";
 pub(crate) const REQUESTS_AT_ONCE: usize = 32;
 const MERGE_READS_AT_ONCE: usize = 8;
 /// A listing with more names than this is sorted on a blocking thread.
-const SORTED_HERE_MAX: usize = 16 << 10;
+const SORTED_INLINE_MAX: usize = 16 << 10;
 
 /// The key prefix of a partition's [`CHUNKS`] or [`PAGES`], relative to the cluster's prefix.
 pub(crate) fn prefix_of((topic, partition): PartitionKey, kind: &str) -> String {
@@ -295,7 +295,7 @@ impl Archive {
         let scanned = self.store.scan(&prefix, Box::new(visit)).await;
         scanned.map_err(|error| self.error(&prefix, Cause::Store(error.to_string())))?;
         let mut names = std::mem::take(&mut *names.lock());
-        let is_long = names.len() > SORTED_HERE_MAX;
+        let is_long = names.len() > SORTED_INLINE_MAX;
         let sort = move || {
             names.sort_unstable();
             names.dedup();

@@ -85,7 +85,7 @@ struct Part<T> {
     used_at: Instant,
     is_ahead: bool,
     reads: u32,
-    has_led_on: bool,
+    has_triggered_read_ahead: bool,
     is_finished: bool,
 }
 
@@ -181,7 +181,7 @@ impl<T: Clone> Cache<T> {
             used_at: now,
             is_ahead,
             reads: 0,
-            has_led_on: false,
+            has_triggered_read_ahead: false,
             is_finished: false,
         };
         assert!(self.parts.insert(key, part).is_none());
@@ -222,7 +222,7 @@ impl<T: Clone> Cache<T> {
         };
         (part.reads, part.is_finished) = (part.reads.saturating_add(1), is_finished);
         let is_sequential = part.is_ahead || part.reads > 1 || is_finished;
-        is_sequential && !std::mem::replace(&mut part.has_led_on, true)
+        is_sequential && !std::mem::replace(&mut part.has_triggered_read_ahead, true)
     }
 
     /// Plans the next read-ahead: the first of the `count` parts from `key` on that is not cached and begins below
@@ -281,7 +281,10 @@ impl<T: Clone> Cache<T> {
                 None => return false,
             }
         }
-        let part = self.parts.get_mut(&key).expect("only its load removes it");
+        let part = self
+            .parts
+            .get_mut(&key)
+            .expect("a loading part is removed only by its own load");
         (part.admitted, part.bytes) = (Some((end, now)), bytes);
         self.used += bytes;
         true
@@ -301,7 +304,10 @@ impl<T: Clone> Cache<T> {
 
     /// Records that the load of an admitted part has succeeded.
     pub fn on_loaded(&mut self, key: PartKey, loaded: T, now: Instant) {
-        let part = self.parts.get_mut(&key).expect("only its load removes it");
+        let part = self
+            .parts
+            .get_mut(&key)
+            .expect("a loading part is removed only by its own load");
         (part.loaded, part.used_at) = (Some(loaded), now);
         self.loads -= 1;
     }

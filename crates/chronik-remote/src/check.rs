@@ -13,14 +13,14 @@ const CONTENT: &[u8] = b"written by chronik remote check, and safe to delete";
 pub async fn check(store: &Store, random: Uuid) -> Vec<(&'static str, Result<(), String>)> {
     let objects = &store.objects;
     let key = format!("check-{random}");
-    let judged = |result: io::Result<bool>, wrong: &str| match result {
+    let to_outcome = |result: io::Result<bool>, wrong: &str| match result {
         Ok(true) => Ok(()),
         Ok(false) => Err(wrong.to_owned()),
         Err(error) => Err(error.to_string()),
     };
     let parts = CONTENT.chunks(20).map(Bytes::from_static).collect();
     if let Err(error) = objects.put(&key, parts).await {
-        let listed = judged(objects.list("").await.map(|_| true), "");
+        let listed = to_outcome(objects.list("").await.map(|_| true), "");
         return vec![("put", Err(error.to_string())), ("list", listed)];
     }
     let read = objects
@@ -39,15 +39,18 @@ pub async fn check(store: &Store, random: Uuid) -> Vec<(&'static str, Result<(),
         ("put", Ok(())),
         (
             "ranged get",
-            judged(read, "the store returns other bytes than were written"),
+            to_outcome(read, "the store returns other bytes than were written"),
         ),
         (
             "list",
-            judged(
+            to_outcome(
                 listed,
                 "the store does not list a new object at once, which the backup needs",
             ),
         ),
-        ("delete", judged(deleted.await, "the object is still there")),
+        (
+            "delete",
+            to_outcome(deleted.await, "the object is still there"),
+        ),
     ]
 }

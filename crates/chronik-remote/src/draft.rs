@@ -12,7 +12,7 @@ use crate::manifest::{Entry, Generation, Manifest, Page};
 use crate::object::Version;
 
 /// A chunk counts as small if it is below the full chunk size divided by this number.
-const SMALL_PART: u64 = 8;
+const SMALL_CHUNK_DIVISOR: u64 = 8;
 /// A run of fewer small chunks before a large chunk is not worth merging.
 const RUN_MIN: usize = 4;
 /// A compacted topic is uploaded again when its chunks are larger than twice its log plus this many bytes.
@@ -341,7 +341,7 @@ impl Draft {
         let period = retention_ms.filter(|_| self.manifest.may_have_evicted);
         let period = period.and_then(|ms| i64::try_from(ms / 8).ok());
         let period_of = |chunk: &Entry| chunk.max_timestamp.as_millis().checked_div(period?);
-        let is_large = |chunk: &Entry| chunk.bytes >= sizes.chunk_bytes / SMALL_PART;
+        let is_large = |chunk: &Entry| chunk.bytes >= sizes.chunk_bytes / SMALL_CHUNK_DIVISOR;
         let chunks = &self.manifest.chunks;
         let half = sizes.page_chunks / 2;
         let runs = chunks.split(is_large);

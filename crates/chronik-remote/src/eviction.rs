@@ -28,7 +28,7 @@ const PAGES_MAX: usize = 4;
 const CHECKED_BYTES_MAX: u64 = 2 << 30;
 /// An extra manifest between two rounds is always worthwhile if the due bytes are at least the chunk size divided by
 /// this number.
-const WORTHWHILE_PART: u64 = 32;
+const WORTHWHILE_CHUNK_DIVISOR: u64 = 32;
 /// With fewer due bytes, a partition may request this many extra manifests in a row, and after that one per interval.
 const SMALL_REQUESTS_MAX: u32 = 8;
 
@@ -65,7 +65,7 @@ impl EvictionView {
             || manifest.log_start.min(self.high_watermark) > self.log_start
     }
 
-    fn is_helped_by(&self, manifest: &Manifest) -> bool {
+    fn is_advanced_by(&self, manifest: &Manifest) -> bool {
         manifest.end().min(self.end_by(manifest)) > self.log_start || self.is_deleted_by(manifest)
     }
 }
@@ -218,9 +218,9 @@ impl Eviction {
         }
         let earlier = (self.waiting.take()).filter(|earlier| earlier.history == upload.history());
         let mut manifests = earlier.into_iter().chain(upload.published().cloned());
-        self.waiting = manifests.find(|published| view.is_helped_by(&published.manifest));
-        let is_ripe = |published: &mut Published| view.now >= published.at + self.fence;
-        let ripe = self.waiting.take_if(is_ripe);
+        self.waiting = manifests.find(|published| view.is_advanced_by(&published.manifest));
+        let is_past_fence = |published: &mut Published| view.now >= published.at + self.fence;
+        let ripe = self.waiting.take_if(is_past_fence);
         if view.due_end <= view.log_start && view.pending_trim.is_none() && ripe.is_none() {
             self.backoff.on_success();
         }
@@ -261,7 +261,7 @@ impl Eviction {
 
     /// Whether the due records justify an extra manifest now. If not, they wait for the next round.
     fn is_worth_a_manifest(&mut self, view: &EvictionView) -> bool {
-        let worthwhile = self.settings.sizes.chunk_bytes / WORTHWHILE_PART;
+        let worthwhile = self.settings.sizes.chunk_bytes / WORTHWHILE_CHUNK_DIVISOR;
         if view.is_short_of_space || view.due_bytes >= worthwhile {
             return true;
         }

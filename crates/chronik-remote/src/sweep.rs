@@ -97,7 +97,7 @@ pub struct PartitionSweep {
 }
 
 /// The chunks and pages that are reachable from the manifests read so far.
-struct Reach<'a> {
+struct Reachable<'a> {
     listing: &'a Listing,
     /// For each chunk of the listing, whether a manifest names it.
     is_named: Vec<bool>,
@@ -108,7 +108,7 @@ struct Reach<'a> {
     unlisted: [Vec<Entry>; 2],
 }
 
-impl<'a> Reach<'a> {
+impl<'a> Reachable<'a> {
     fn new(listing: &'a Listing) -> Self {
         Self {
             listing,
@@ -232,17 +232,19 @@ impl Sweep {
         let floor = claim.own.map_or(floor, |own| floor.min(Some(own)));
         let (mut expired, kept): (BTreeSet<_>, BTreeSet<_>) =
             versions.iter().partition(|version| Some(**version) < floor);
-        let mut reach = Reach::new(&listing);
-        let newest = self.read_manifests(&mut reach, kept, &mut expired).await?;
+        let mut reachable = Reachable::new(&listing);
+        let newest = self
+            .read_manifests(&mut reachable, kept, &mut expired)
+            .await?;
         let first = self.horizon.first_inside(&versions);
         let mut found = PartitionSweep {
             newest: versions.last().copied(),
-            damage: self.read_pages(&mut reach, &newest).await?,
+            damage: self.read_pages(&mut reachable, &newest).await?,
             next: first.map_or(self.horizon.now, |version| version.time),
             ..PartitionSweep::default()
         };
         if found.damage.is_none() {
-            let [evicted, local] = &reach.unlisted;
+            let [evicted, local] = &reachable.unlisted;
             let lost = self.first_missing(listing.partition_key, evicted).await?;
             found.lost = lost.map(|chunk| chunk.base);
             found.damage = self.first_missing(listing.partition_key, local).await?;
@@ -252,8 +254,8 @@ impl Sweep {
                 !claim.unpublished.contains(&name.suffix)
                     || BrokenVariant::SweepIgnoresUploads.is_active()
             };
-            let pages = reach.pages;
-            let mut is_named = reach.is_named.into_iter();
+            let pages = reachable.pages;
+            let mut is_named = reachable.is_named.into_iter();
             (listing.pages).retain(|name| !pages.contains_key(name) && is_free(name));
             (listing.chunks).retain(|name| is_named.next() == Some(false) && is_free(name));
             listing.chunks.shrink_to_fit();
@@ -280,13 +282,18 @@ impl Sweep {
             chunks: std::mem::take(&mut garbage.chunks),
             evicted_end: Offset::ZERO,
         };
-        let mut reach = Reach::new(&listing);
+        let mut reachable = Reachable::new(&listing);
         let expired = garbage.manifests.iter().copied();
-        self.read_manifests(&mut reach, expired.collect_btree(), &mut BTreeSet::new())
+        self.read_manifests(
+            &mut reachable,
+            expired.collect_btree(),
+            &mut BTreeSet::new(),
+        )
+        .await?;
+        self.read_pages(&mut reachable, &Manifest::default())
             .await?;
-        self.read_pages(&mut reach, &Manifest::default()).await?;
-        let pages = reach.pages;
-        let mut is_named = reach.is_named.into_iter();
+        let pages = reachable.pages;
+        let mut is_named = reachable.is_named.into_iter();
         listing.pages.retain(|name| pages.contains_key(name));
         listing.chunks.retain(|_| is_named.next() == Some(true));
         (garbage.pages, garbage.chunks, found.is_partial) = (listing.pages, listing.chunks, true);
@@ -296,24 +303,24 @@ impl Sweep {
     /// Marks the objects that the kept manifests and their earlier generations name. Returns the newest manifest.
     async fn read_manifests(
         &self,
-        reach: &mut Reach<'_>,
+        reachable: &mut Reachable<'_>,
         kept: BTreeSet<Version>,
         expired: &mut BTreeSet<Version>,
     ) -> Result<Manifest, ArchiveError> {
-        let folder = Folder::Manifests(reach.listing.partition_key);
-        let at_once = (MANIFEST_PAGES_AT_ONCE / reach.listing.pages.len().max(1))
+        let folder = Folder::Manifests(reachable.listing.partition_key);
+        let at_once = (MANIFEST_PAGES_AT_ONCE / reachable.listing.pages.len().max(1))
             .clamp(*MANIFESTS_AT_ONCE.start(), *MANIFESTS_AT_ONCE.end());
         let reads = stream::iter(kept).map(|version| self.archive.get(folder, version));
         let mut reads = reads.buffered(at_once);
         let mut newest = Manifest::default();
         while let Some(manifest) = reads.next().await {
             newest = manifest?;
-            reach.add(&newest);
+            reachable.add(&newest);
             for generation in &newest.earlier {
                 if !BrokenVariant::SweepIgnoresGenerations.is_active()
                     && expired.remove(&generation.manifest)
                 {
-                    reach.add(&self.archive.get(folder, generation.manifest).await?);
+                    reachable.add(&self.archive.get(folder, generation.manifest).await?);
                 }
             }
         }
@@ -324,11 +331,11 @@ impl Sweep {
     /// if there is one.
     async fn read_pages(
         &self,
-        reach: &mut Reach<'_>,
+        reachable: &mut Reachable<'_>,
         newest: &Manifest,
     ) -> Result<Option<Entry>, ArchiveError> {
-        let partition_key = reach.listing.partition_key;
-        let pages = std::mem::take(&mut reach.pages);
+        let partition_key = reachable.listing.partition_key;
+        let pages = std::mem::take(&mut reachable.pages);
         let mut unread = pages.values().copied();
         let mut reads = FuturesOrdered::new();
         loop {
@@ -356,13 +363,13 @@ impl Sweep {
             };
             for chunk in chunks.iter().filter(|chunk| chunk.end > start) {
                 match is_current && chunk.end > newest.log_start {
-                    true => reach.add_needed_chunk(chunk),
-                    false => drop(reach.add_chunk(chunk)),
+                    true => reachable.add_needed_chunk(chunk),
+                    false => drop(reachable.add_chunk(chunk)),
                 }
             }
         }
-        reach.pages = pages;
-        (newest.chunks.iter()).for_each(|chunk| reach.add_needed_chunk(chunk));
+        reachable.pages = pages;
+        (newest.chunks.iter()).for_each(|chunk| reachable.add_needed_chunk(chunk));
         Ok(None)
     }
 

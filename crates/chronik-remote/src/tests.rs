@@ -324,7 +324,7 @@ async fn a_merged_chunk_has_each_abort_once_and_none_beyond_a_cut() {
 }
 
 #[tokio::test]
-async fn the_stored_second_copies_of_level_17_serve_alone() {
+async fn the_sample_backup_of_level_17_is_readable_from_its_second_copies_alone() {
     let store = chronik_io::store::Store::directory(
         concat!(env!("CARGO_MANIFEST_DIR"), "/samples/copies").into(),
     );

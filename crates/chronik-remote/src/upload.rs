@@ -117,7 +117,7 @@ pub struct Upload {
     /// The highest manifest version in the store.
     newest: Option<Version>,
     /// Whether the newest stored manifest permits eviction.
-    is_stored_flagged: bool,
+    stored_permits_eviction: bool,
     /// The highest version that this node has tried to store. A failed write may still reach the store later.
     attempted: Option<Version>,
     claim: Claim,
@@ -185,7 +185,7 @@ impl Upload {
             chunk_bytes: settings.sizes.chunk_bytes,
             effects: Vec::new(),
             newest: None,
-            is_stored_flagged: false,
+            stored_permits_eviction: false,
             attempted: None,
             claim: Claim::default(),
             storing: BTreeSet::new(),

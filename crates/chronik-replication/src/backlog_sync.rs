@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_catch_up_is_synced_and_so_is_its_rest() {
+    fn both_parts_of_an_interrupted_catch_up_are_synced() {
         let mut sync = BacklogSync::default();
         assert!(!sync.on_append(seconds(0), records(0, 5, 10)));
         assert!(sync.on_restart(false));

@@ -25,10 +25,10 @@ pub use self::response_check::{Checked, FetchedBatches};
 
 /// The longest backoff after an error. It is shorter than Kafka's `replica.fetch.backoff.ms` of one second, because a
 /// new leader may be the last to learn of its election, and commits nothing while its followers back off.
-const PAUSE: Duration = Duration::from_millis(25);
+const BACKOFF_MAX: Duration = Duration::from_millis(25);
 /// The first backoff in a leader epoch, which then doubles. It is short because the leader usually applies the same
 /// metadata a moment later.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const FIRST_BACKOFF: Duration = Duration::from_millis(1);
 
 /// The follower's own log at one moment.
 #[derive(Clone, Copy)]
@@ -74,7 +74,7 @@ pub struct Diverging {
 
 /// The leader's response for one partition, without the records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct FetchAnswer {
+pub struct LeaderFetchResponse {
     /// `ErrorCode::None` if there is no error.
     pub error: ErrorCode,
     /// Set if the logs diverge below the fetch offset.
@@ -173,7 +173,7 @@ impl Follower {
             leader_high_watermark: Offset::ZERO,
             leader_log_start: Offset::ZERO,
             activity: Activity::Ready,
-            backoff: FIRST_PAUSE,
+            backoff: FIRST_BACKOFF,
             response_check: ResponseCheck::default(),
         }
     }
@@ -235,22 +235,22 @@ impl Follower {
         })
     }
 
-    /// Decides whether a response is passed to [`Self::on_answer`].
+    /// Decides whether a response is passed to [`Self::on_response`].
     pub fn check_response(
         &mut self,
-        answer: &FetchAnswer,
+        response: &LeaderFetchResponse,
         batches: Option<&FetchedBatches>,
         log_end: Offset,
     ) -> Checked {
-        self.response_check.check(answer, batches, log_end)
+        self.response_check.check(response, batches, log_end)
     }
 
     /// Handles the leader's response to `request`. Pass NETWORK_EXCEPTION if there was none.
-    pub fn on_answer(
+    pub fn on_response(
         &mut self,
         now: Instant,
         request: &FetchPosition,
-        answer: &FetchAnswer,
+        response: &LeaderFetchResponse,
         log: &FollowerLog<'_>,
     ) -> FollowerEffect {
         let is_current = request.leader_epoch == self.leader_epoch
@@ -261,7 +261,7 @@ impl Follower {
             return FollowerEffect::None;
         }
         let committed = self.high_watermark;
-        let effect = self.handle_response(now, answer, log);
+        let effect = self.handle_response(now, response, log);
         self.check_effect(effect, committed, log);
         effect
     }
@@ -299,17 +299,17 @@ impl Follower {
     fn handle_response(
         &mut self,
         now: Instant,
-        answer: &FetchAnswer,
+        response: &LeaderFetchResponse,
         log: &FollowerLog<'_>,
     ) -> FollowerEffect {
         self.activity = Activity::Ready;
-        match (answer.error, answer.diverging) {
+        match (response.error, response.diverging) {
             (ErrorCode::None, Some(diverging)) => self.truncate_diverging(now, diverging, log),
             (ErrorCode::None, None) => {
-                let high_watermark = answer.high_watermark.unwrap_or(Offset::ZERO);
+                let high_watermark = response.high_watermark.unwrap_or(Offset::ZERO);
                 self.leader_high_watermark = self.leader_high_watermark.max(high_watermark);
-                self.leader_log_start = answer.log_start.unwrap_or(Offset::ZERO);
-                if answer.has_records {
+                self.leader_log_start = response.log_start.unwrap_or(Offset::ZERO);
+                if response.has_records {
                     self.activity = Activity::Changing;
                     return FollowerEffect::Append {
                         epoch_max: self.leader_epoch,
@@ -318,7 +318,7 @@ impl Follower {
                 self.advance(log)
                     .map_or(FollowerEffect::None, FollowerEffect::Advance)
             }
-            (ErrorCode::OffsetOutOfRange, _) => self.on_out_of_range(now, answer.log_start, log),
+            (ErrorCode::OffsetOutOfRange, _) => self.on_out_of_range(now, response.log_start, log),
             (ErrorCode::FencedLeaderEpoch, _) => {
                 self.activity = Activity::Stale;
                 FollowerEffect::AwaitMetadata
@@ -336,13 +336,13 @@ impl Follower {
 
     /// Called when the log could not be changed. Returns when to fetch again.
     pub fn on_failed(&mut self, now: Instant) -> Instant {
-        self.activity = Activity::Paused(now + PAUSE);
-        now + PAUSE
+        self.activity = Activity::Paused(now + BACKOFF_MAX);
+        now + BACKOFF_MAX
     }
 
     fn pause(&mut self, now: Instant) -> FollowerEffect {
         let until = now + self.backoff;
-        self.backoff = (self.backoff * 2).min(PAUSE);
+        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
         self.activity = Activity::Paused(until);
         FollowerEffect::Pause(until)
     }

@@ -78,7 +78,7 @@ impl Aside {
 
     /// Whether the broker counts against the limit that only a minority may be aside. A broker with a failed disk does
     /// not count, because it cannot serve in any case.
-    fn takes_place(self) -> bool {
+    fn counts_toward_minority(self) -> bool {
         self.is_some() && self.disk_fault.is_none_or(DiskFault::is_slowness)
     }
 }

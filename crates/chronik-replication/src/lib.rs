@@ -41,8 +41,8 @@ pub use acks::{Acks, AppendRefused, MinIsr};
 pub use backlog_sync::{BacklogSync, Replicated};
 pub use cleanup::{CleanupNotice, CleanupReport, CleanupStep, Compacted};
 pub use follower::{
-    Checked, Diverging, FetchAnswer, FetchPosition, FetchedBatches, Follower, FollowerEffect,
-    FollowerLog, Progress,
+    Checked, Diverging, FetchPosition, FetchedBatches, Follower, FollowerEffect, FollowerLog,
+    LeaderFetchResponse, Progress,
 };
 pub use leader::LongerLog;
 pub use leader::{

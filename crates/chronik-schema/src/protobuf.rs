@@ -118,8 +118,10 @@ impl Parsed {
         } else {
             CustomOptions::Compare
         };
-        let essence = |of: &Self| normalize::essence(of.resolved(Entries::Trailing), custom);
-        essence(self) == essence(other) && self.essence_of_imports() == other.essence_of_imports()
+        let comparable_text =
+            |of: &Self| normalize::comparable_text(of.resolved(Entries::Trailing), custom);
+        comparable_text(self) == comparable_text(other)
+            && self.comparable_imports() == other.comparable_imports()
     }
 
     /// Map entries remain messages in this comparison, so equal files have equal message indexes.
@@ -129,7 +131,7 @@ impl Parsed {
             let mut file = of.file.clone();
             normalize::drop_annotations(&mut file, &kept);
             normalize::resolve(&mut file, Entries::Trailing);
-            normalize::essence(file, CustomOptions::Ignore)
+            normalize::comparable_text(file, CustomOptions::Ignore)
         };
         self.is_from_descriptor && bare(self) == bare(stored)
     }
@@ -198,11 +200,11 @@ impl Parsed {
 
     /// The comparable form of the references. Built-in files are left out, because only some serializers register them
     /// as references.
-    fn essence_of_imports(&self) -> std::collections::BTreeSet<String> {
+    fn comparable_imports(&self) -> std::collections::BTreeSet<String> {
         let imports = self.imports.iter();
         imports
             .filter(|(name, _)| !builtin::exists(name))
-            .map(|(_, file)| normalize::essence(file.clone(), CustomOptions::Ignore))
+            .map(|(_, file)| normalize::comparable_text(file.clone(), CustomOptions::Ignore))
             .collect()
     }
 }

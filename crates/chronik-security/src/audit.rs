@@ -88,8 +88,8 @@ impl Audit {
             let groups = caller.principal.groups();
             let groups = matches!(groups, Groups::Known(_))
                 .then(|| Vec::from_iter(groups.names()).join(","));
-            let groups = groups.as_deref().map(cut);
-            tracing::info!(target: AUDIT_LOGGER, event = "audit_login", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, mechanism = &*cut(mechanism), groups = groups.as_deref(), "login succeeded");
+            let groups = groups.as_deref().map(truncate_field);
+            tracing::info!(target: AUDIT_LOGGER, event = "audit_login", principal = &*truncate_field(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, mechanism = &*truncate_field(mechanism), groups = groups.as_deref(), "login succeeded");
         }
     }
 
@@ -103,8 +103,8 @@ impl Audit {
         reason: &str,
     ) {
         if self.admits(Kind::LoginFailed, caller) {
-            let user = user.map(cut);
-            tracing::warn!(target: AUDIT_LOGGER, event = "audit_login_failed", user = user.as_deref(), peer = %caller.peer, listener = caller.listener, mechanism = &*cut(mechanism), reason = &*cut(reason), "login failed");
+            let user = user.map(truncate_field);
+            tracing::warn!(target: AUDIT_LOGGER, event = "audit_login_failed", user = user.as_deref(), peer = %caller.peer, listener = caller.listener, mechanism = &*truncate_field(mechanism), reason = &*truncate_field(reason), "login failed");
         }
     }
 
@@ -118,15 +118,15 @@ impl Audit {
     ) {
         if self.admits(Kind::Denied, caller) {
             let rule = ruling.to_string();
-            tracing::info!(target: AUDIT_LOGGER, event = "audit_denied", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, operation = operation.name(), resource_type = resource.resource_type.name(), resource = &*cut(resource.name), rule = &*cut(&rule), "access denied");
+            tracing::info!(target: AUDIT_LOGGER, event = "audit_denied", principal = &*truncate_field(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, operation = operation.name(), resource_type = resource.resource_type.name(), resource = &*truncate_field(resource.name), rule = &*truncate_field(&rule), "access denied");
             let denial = Denial {
                 principal: caller.principal.clone(),
                 address: caller.peer.ip(),
                 request,
                 operation: operation.name(),
                 resource_type: resource.resource_type.name(),
-                resource: cut(resource.name).into_owned(),
-                rule: cut(&rule).into_owned(),
+                resource: truncate_field(resource.name).into_owned(),
+                rule: truncate_field(&rule).into_owned(),
             };
             self.denials.lock().record(denial, self.clock.wall());
         }
@@ -147,8 +147,8 @@ impl Audit {
         allowed_by: Option<&str>,
     ) {
         if self.admits(Kind::Change, caller) {
-            let allowed_by = allowed_by.map(cut);
-            tracing::info!(target: AUDIT_LOGGER, event = "audit_change", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, change = &*cut(change), outcome, allowed_by = allowed_by.as_deref(), "administrative change");
+            let allowed_by = allowed_by.map(truncate_field);
+            tracing::info!(target: AUDIT_LOGGER, event = "audit_change", principal = &*truncate_field(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, change = &*truncate_field(change), outcome, allowed_by = allowed_by.as_deref(), "administrative change");
         }
     }
 
@@ -222,7 +222,7 @@ impl Limiter {
     }
 }
 
-fn cut(text: &str) -> Cow<'_, str> {
+fn truncate_field(text: &str) -> Cow<'_, str> {
     if text.len() <= FIELD_BYTES_MAX {
         return Cow::Borrowed(text);
     }
@@ -263,6 +263,9 @@ mod tests {
     #[test]
     fn a_long_field_is_cut_between_characters() {
         let text = "€".repeat(FIELD_BYTES_MAX);
-        assert_eq!(cut(&text), "€".repeat(FIELD_BYTES_MAX / 3) + "...");
+        assert_eq!(
+            truncate_field(&text),
+            "€".repeat(FIELD_BYTES_MAX / 3) + "..."
+        );
     }
 }

@@ -109,7 +109,7 @@ impl NodeTls {
         let mut listeners: Vec<_> = listeners.collect::<Result<_, _>>()?;
         if let Some(internal) = listeners
             .iter()
-            .position(|one| one.name == INTERNAL_LISTENER)
+            .position(|listener| listener.name == INTERNAL_LISTENER)
         {
             listeners.swap(0, internal);
         }
@@ -145,7 +145,9 @@ impl NodeTls {
         let listeners = self.listeners.clone();
         task::blocking(move || {
             let settings = listeners.iter().map(|listener| listener.context.settings());
-            let digests = settings.flat_map(|one| StoreKind::ALL.map(|kind| one.digest(kind)));
+            let digests = settings.flat_map(|listener_settings| {
+                StoreKind::ALL.map(|kind| listener_settings.digest(kind))
+            });
             digests.flatten().collect()
         })
         .await
@@ -302,9 +304,11 @@ impl TlsListener {
             .chain()
             .iter()
             .filter_map(|der| Certificate::parse(der));
-        let expiring = chain.filter(|one| {
-            let validity = one.not_after().saturating_sub(one.not_before());
-            now + WARNING_SECONDS.min(validity / 5) >= one.not_after()
+        let expiring = chain.filter(|certificate| {
+            let validity = certificate
+                .not_after()
+                .saturating_sub(certificate.not_before());
+            now + WARNING_SECONDS.min(validity / 5) >= certificate.not_after()
         });
         let Some(certificate) = expiring.min_by_key(Certificate::not_after) else {
             return false;

@@ -18,7 +18,7 @@ use chronik_client::{
     Client, ClientError, ClientOptions, ConnectionOptions, address_of, node_transport,
 };
 use chronik_findings::disk::Forecast;
-use chronik_findings::groups::Judge;
+use chronik_findings::groups::GroupEvaluator;
 use chronik_findings::ledger::{AlertStatus, Ledger};
 use chronik_findings::report::Findings;
 use chronik_findings::{Finding, Now, Subject};
@@ -43,7 +43,7 @@ pub(crate) struct Diagnostics {
     registry: Arc<Registry>,
     pub(crate) events: Arc<EventLog>,
     receivers: Receivers,
-    judge: Mutex<Judge>,
+    judge: Mutex<GroupEvaluator>,
     forecast: Mutex<Forecast>,
     state: Mutex<State>,
     /// Allows only one thread at a time to read the logs, because a hung write holds a log's lock and would block every

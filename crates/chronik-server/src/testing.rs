@@ -60,8 +60,8 @@ pub(crate) fn rules() -> ProduceConfig {
     ProduceConfig {
         min_isr: MinIsr(1),
         is_importing: false,
-        backup_patience: None,
-        table_patience: None,
+        backup_wait_max: None,
+        table_wait_limit: None,
         tiering: None,
         max_message_bytes: 1 << 30,
         max_decompressed_record_bytes: usize::MAX,

@@ -73,7 +73,10 @@ impl NodeConfig {
     /// The host names under which the HTTP listeners are served. `*` matches any name.
     pub fn http_host_names(&self) -> Vec<String> {
         let listed = self.text("chronik.console.hosts").split(',').map(str::trim);
-        let advertised = self.listeners.iter().map(|own| self.told_of(own));
+        let advertised = self
+            .listeners
+            .iter()
+            .map(|own| self.advertised_endpoint(own));
         let own = advertised.chain(&self.http).chain(&self.registry);
         let names = listed
             .chain(self.oidc_console_host())

@@ -254,7 +254,7 @@ impl<'a> BrokerSettings<'a> {
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "the sign is checked, and what is too large becomes the largest"
+    reason = "the sign is checked, and a value that is too large saturates"
 )]
 fn bytes_per_second(rate: f64) -> Option<u64> {
     (rate > 0.0).then_some(rate as u64)
@@ -289,25 +289,25 @@ mod tests {
     }
 
     #[test]
-    fn the_upkeep_of_logs_obeys_what_is_told_and_what_is_set_later_wins() {
+    fn log_maintenance_follows_the_settings_and_dynamic_values_win() {
         let given = [("log.cleaner.backoff.ms", "300"), (NAMES[3], "7")];
         let given = given.map(|(name, value)| (name.to_owned(), value.to_owned(), Source::File));
         let (default, own) = (NodeConfig::resolve([]), NodeConfig::resolve(given));
         let (default, own) = (default.expect("is legal"), own.expect("is legal"));
-        let upkeep =
+        let maintenance =
             |image: &MetadataImage, config| BrokerSettings { image, config }.log_maintenance();
         let nothing = MetadataImage::default();
         let derived = MaintenanceOptions {
             cleaner_dedupe_bytes: default.memory_budget() / 2 + default.spare_memory() / 16,
             ..MaintenanceOptions::default()
         };
-        assert_eq!(upkeep(&nothing, &default), derived);
+        assert_eq!(maintenance(&nothing, &default), derived);
         let of_the_node = MaintenanceOptions {
             cleaner_backoff: Duration::from_millis(300),
             cleaner_bytes_per_second: Some(7),
             ..derived
         };
-        assert_eq!(upkeep(&nothing, &own), of_the_node);
+        assert_eq!(maintenance(&nothing, &own), of_the_node);
         let set_later = MaintenanceOptions {
             producer_expiration_ms: 7000,
             cleaner_dedupe_bytes: 4096,
@@ -315,13 +315,15 @@ mod tests {
             cleaner_bytes_per_second: Some(1500),
         };
         let image = image_with(["7000", "4096", "50", "1.5E3"]);
-        assert_eq!(upkeep(&image, &own), set_later);
-        let told = BrokerSettings {
+        assert_eq!(maintenance(&image, &own), set_later);
+        let reported = BrokerSettings {
             image: &image,
             config: &own,
         };
-        let told = told.value("log.cleaner.backoff.ms").expect("has a value");
-        assert_eq!((told.value, told.origin), ("50", Origin::Cluster));
+        let reported = reported
+            .value("log.cleaner.backoff.ms")
+            .expect("has a value");
+        assert_eq!((reported.value, reported.origin), ("50", Origin::Cluster));
     }
 
     #[test]
@@ -355,10 +357,10 @@ mod tests {
     }
 
     #[test]
-    fn values_that_kafka_takes_and_nobody_means_do_no_harm() {
+    fn extreme_values_that_kafka_accepts_do_no_harm() {
         let config = NodeConfig::resolve([]).expect("has defaults");
         let image = image_with(["1", "-1", "0", "1.7976931348623157E308"]);
-        let upkeep = BrokerSettings {
+        let maintenance = BrokerSettings {
             image: &image,
             config: &config,
         };
@@ -368,6 +370,6 @@ mod tests {
             cleaner_bytes_per_second: Some(u64::MAX),
             ..MaintenanceOptions::default()
         };
-        assert_eq!(upkeep.log_maintenance(), expected);
+        assert_eq!(maintenance.log_maintenance(), expected);
     }
 }

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn no_host_is_every_address_in_both_families() {
+    fn an_empty_host_means_every_ipv4_and_ipv6_address() {
         for (text, address) in [
             ("PLAINTEXT://:9092", "[::]:9092"),
             (":9092", "[::]:9092"),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_with_the_text() {
+    fn an_invalid_address_is_rejected_and_quoted_in_the_error() {
         for bad in [
             "9092",
             "host:",

@@ -66,7 +66,11 @@ impl NodeConfig {
 
     fn required_of_clients(&self, listener: &str) -> String {
         let login = self.sasl.listeners.get(listener).map(|sasl| {
-            let names: Vec<_> = sasl.mechanisms.iter().map(|(one, _)| one.name()).collect();
+            let names: Vec<_> = sasl
+                .mechanisms
+                .iter()
+                .map(|(mechanism, _)| mechanism.name())
+                .collect();
             let listed = match sasl.plain_users.len() {
                 0 => String::new(),
                 count => format!("; users in sasl.jaas.config: {count}"),
@@ -156,10 +160,10 @@ impl NodeConfig {
                     .filter_map(|name| self.sasl.listeners.get(*name))
             };
             let password = sasl()
-                .any(|one| one.takes_passwords())
+                .any(|listener| listener.takes_passwords())
                 .then_some("a password");
             let token = sasl()
-                .any(|one| one.oauth.is_some())
+                .any(|listener| listener.oauth.is_some())
                 .then_some("an OAuth token");
             let secrets: Vec<_> = password.into_iter().chain(token).collect();
             (secrets, login.accepts_certificate)

@@ -59,7 +59,8 @@ pub fn supported() -> Vec<SupportedFeature> {
 /// The levels of a new cluster: `chronik` for `chronik.version`, and the newest of every other feature
 /// that this level allows.
 pub fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
-    let level = |it: &Feature| Some((it.name.to_owned(), it.newest_at(chronik as i16)?));
+    let level =
+        |feature: &Feature| Some((feature.name.to_owned(), feature.newest_at(chronik as i16)?));
     SUPPORTED.iter().filter_map(level).collect()
 }
 
@@ -80,7 +81,7 @@ impl Feature {
 }
 
 /// Whether this node supports all finalised feature levels of a cluster. The cluster registers only nodes that do.
-pub fn suffice(image: &MetadataImage) -> bool {
+pub fn supports_cluster_levels(image: &MetadataImage) -> bool {
     image.features().iter().all(|(name, level)| {
         let feature = SUPPORTED.iter().find(|feature| feature.name == name);
         feature.is_some_and(|feature| (feature.min..=feature.max).contains(level))

@@ -10,12 +10,12 @@ use crate::broker::BrokerSettings;
 use crate::node_config::NodeConfig;
 
 /// The configuration of one group: its own values, or else the broker's.
-pub struct OfGroup<'a> {
+pub struct GroupSettingsLookup<'a> {
     broker: BrokerSettings<'a>,
     own: Option<&'a BTreeMap<String, String>>,
 }
 
-impl<'a> OfGroup<'a> {
+impl<'a> GroupSettingsLookup<'a> {
     pub fn new(image: &'a MetadataImage, config: &'a NodeConfig, group: &str) -> Self {
         Self {
             broker: BrokerSettings { image, config },

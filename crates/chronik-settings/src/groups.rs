@@ -40,15 +40,18 @@ impl GroupProtocolConfig {
             }
         };
         let protocols = read.text(PROTOCOLS).to_lowercase();
-        if !list(&protocols).all(|it| matches!(it, "classic" | "consumer" | "share" | "streams")) {
+        if !list(&protocols)
+            .all(|name| matches!(name, "classic" | "consumer" | "share" | "streams"))
+        {
             let problem = "must be a list of classic, consumer, share and streams";
             return Err(read.invalid(PROTOCOLS, problem));
         }
-        let is_enabled = |it: &GroupProtocol| {
-            *it == GroupProtocol::Share || list(&protocols).any(|name| name == it.name())
+        let is_enabled = |protocol: &GroupProtocol| {
+            *protocol == GroupProtocol::Share
+                || list(&protocols).any(|name| name == protocol.name())
         };
         let mut numbers = BTreeMap::new();
-        for setting in SETTINGS.iter().filter(|it| it.kind != Kind::Text) {
+        for setting in SETTINGS.iter().filter(|setting| setting.kind != Kind::Text) {
             numbers.insert(setting.name.to_owned(), read.parsed(setting.name)?);
         }
         Ok(Self {
@@ -88,7 +91,7 @@ mod tests {
     use chronik_controller::{ConfigResource, MetadataImage};
 
     use super::*;
-    use crate::{NodeConfig, OfGroup};
+    use crate::{GroupSettingsLookup, NodeConfig};
     use crate::{Source, testing};
 
     fn resolve(name: &str, value: &str) -> Result<NodeConfig, String> {
@@ -125,7 +128,8 @@ mod tests {
         });
         testing::apply(&mut image, records.to_vec());
         let values = ["unset", "low", "fits", "high"];
-        let values = values.map(|group| OfGroup::new(&image, &config, group).number(NAME));
+        let values =
+            values.map(|group| GroupSettingsLookup::new(&image, &config, group).number(NAME));
         assert_eq!(values, [2_000, 15_000, 20_000, 60_000]);
     }
 }

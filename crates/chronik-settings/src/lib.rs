@@ -45,7 +45,7 @@ pub use connection_limits::{ConnectionLimits, SharedLimits};
 pub use console::ExternalRegistry;
 pub use endpoint::{Endpoint, InvalidEndpoint, parse_endpoints};
 pub use entry_points::EntryPoint;
-pub use group_settings::OfGroup;
+pub use group_settings::GroupSettingsLookup;
 pub use groups::GroupProtocolConfig;
 pub use names::{RENAMED, Scope, nearest, without_effect};
 pub use node_config::listeners::parse_protocol_map;

@@ -101,8 +101,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_of_kafkas_that_a_node_does_not_have_comes_with_what_to_do() {
-        let told = [
+    fn a_name_that_is_not_a_node_setting_gets_advice() {
+        let messages = [
             "num.io.threads",
             "unclean.leader.election.enable",
             "node.idd",
@@ -116,13 +116,13 @@ mod tests {
             unknown setting; did you mean node.id?
             unknown setting; did you mean log.retention.hours?
             unknown setting; `chronik config reference` lists them"#]]
-        .assert_eq(&told.join("\n"));
+        .assert_eq(&messages.join("\n"));
     }
 
     #[test]
-    fn what_a_cluster_keeps_without_effect_has_a_reason() {
+    fn a_stored_configuration_without_effect_has_a_reason() {
         let why = |scope, name| without_effect(scope, name).unwrap_or_default();
-        let told = [
+        let messages = [
             why(Scope::Broker, "num.io.threads"),
             why(Scope::Broker, "listener.name.external.ssl.provider"),
             why(Scope::Broker, "num.io.thread"),
@@ -135,7 +135,7 @@ mod tests {
             unknown setting; did you mean num.io.threads?
             unknown setting; `chronik config describe --broker ID --all` lists them
             appends are synced through the journal, whose files are always preallocated"#]]
-        .assert_eq(&told.join("\n"));
+        .assert_eq(&messages.join("\n"));
         for (scope, name) in [
             (Scope::Broker, "log.retention.ms"),
             (Scope::Broker, "node.id"),

@@ -412,10 +412,10 @@ impl NodeConfig {
 
     /// Returns the endpoint that is advertised to clients for a listener. The running node fills in what the settings
     /// leave open: a port that the system chose, and a host in place of a wildcard.
-    pub fn told_of<'a>(&'a self, listener: &'a Endpoint) -> &'a Endpoint {
+    pub fn advertised_endpoint<'a>(&'a self, listener: &'a Endpoint) -> &'a Endpoint {
         let mut advertised = self.advertised.iter();
-        let told = advertised.find(|told| told.name == listener.name);
-        told.unwrap_or(listener)
+        let entry = advertised.find(|entry| entry.name == listener.name);
+        entry.unwrap_or(listener)
     }
 
     /// `chronik.memory.budget.bytes`, by default a quarter of the memory, but at most 256 MiB.
@@ -495,7 +495,7 @@ impl Reader<'_> {
         let data = std::path::absolute(self.text("log.dirs")).map(StoreUrl::Directory);
         let problem = match self.store_url("chronik.remote.url")? {
             Some(backup) if backup.overlaps(&url) => {
-                "must not overlap chronik.remote.url: whoever reads the tables could read the backup, with all topics and credentials"
+                "must not overlap chronik.remote.url: any reader of the tables could read the backup, with all topics and credentials"
             }
             _ if url.to_string().contains(['#', '?']) => {
                 "must not contain # or ?, at which Iceberg's readers cut a path"

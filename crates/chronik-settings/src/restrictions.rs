@@ -70,7 +70,7 @@ pub fn check_unknown_restriction(name: &str, value: &str) -> Result<(), String> 
     if matches!(broker_effect(name), Some(Effect::None(_))) {
         return Ok(());
     }
-    match meant(name).filter(|meant| restricts(meant, value)) {
+    match intended_setting(name).filter(|meant| restricts(meant, value)) {
         Some(meant) => Err(format!(
             "unknown setting, and without it access would not be restricted; did you mean {meant}? Correct the name, or remove the setting"
         )),
@@ -103,7 +103,7 @@ pub fn check_dynamic_restriction(name: &str, value: &str) -> Result<(), String> 
 }
 
 /// Returns the setting that `name` is a misspelling of, even if `name` has a wrong prefix or lacks `chronik.`.
-fn meant(name: &str) -> Option<&'static str> {
+fn intended_setting(name: &str) -> Option<&'static str> {
     let name = Setting::scope(name);
     let has_prefix = name
         .split_once('.')

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_table_says_at_start_of_the_settings_that_count_and_of_no_others() {
+    fn the_effects_and_defaults_in_kafkas_table_agree_with_the_node_settings() {
         use chronik_controller::broker_config::BROKER_CONFIGS;
         for row in BROKER_CONFIGS.iter() {
             let setting = Setting::by_name(row.name);
@@ -93,14 +93,18 @@ mod tests {
                     let ours = setting.map(|setting| setting.default);
                     let ours = ours.filter(|default| !default.is_empty());
                     let both = row.default.zip(ours);
-                    assert!(both.is_none_or(|(told, ours)| told == ours), "{}", row.name);
+                    assert!(
+                        both.is_none_or(|(kafkas, ours)| kafkas == ours),
+                        "{}",
+                        row.name
+                    );
                 }
             }
         }
     }
 
     #[test]
-    fn a_kind_refuses_what_it_cannot_be() {
+    fn each_kind_rejects_invalid_values() {
         assert!(Kind::Int(0, 9).check("10").is_err());
         assert!(Kind::Bool.check("yes").is_err());
         assert!(Kind::Ratio.check("1.1").is_err() && Kind::Ratio.check("NaN").is_err());

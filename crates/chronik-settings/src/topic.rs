@@ -26,9 +26,9 @@ pub struct ProduceConfig {
     pub is_importing: bool,
     /// How long the topic's tombstones are kept for a backup that makes no progress. `None` if the topic is not backed
     /// up.
-    pub backup_patience: Option<Duration>,
+    pub backup_wait_max: Option<Duration>,
     /// How long the topic's records are kept for a table that makes no progress. `None` if the topic has no table.
-    pub table_patience: Option<Duration>,
+    pub table_wait_limit: Option<Duration>,
     /// Set if the topic has `remote.storage.enable=true`.
     pub tiering: Option<Tiering>,
     /// `max.message.bytes`
@@ -101,12 +101,12 @@ pub fn effective<'a>(
     if name == "chronik.durability" {
         // The cluster's value comes from `--durability`. It is not reported as dynamic, because MirrorMaker 2 copies
         // the values of dynamic sources to the target cluster, and Kafka rejects this name.
-        let class = image.durability(topic).as_str();
-        let origin = match class == row.default {
+        let durability = image.durability(topic).as_str();
+        let origin = match durability == row.default {
             true => Origin::Default,
             false => Origin::StaticBroker,
         };
-        return found(class, origin);
+        return found(durability, origin);
     }
     let broker = BrokerSettings { image, config };
     let given = row.broker_synonym.and_then(|name| broker.used(name).next());
@@ -278,9 +278,9 @@ pub fn produce_rules(
     ProduceConfig {
         min_isr: MinIsr(min_isr),
         is_importing: image.is_importing(&topic.name),
-        backup_patience: (config.remote_url.is_some() && image.is_backed_up(&topic.name))
+        backup_wait_max: (config.remote_url.is_some() && image.is_backed_up(&topic.name))
             .then(|| Duration::from_secs(3_600) + 2 * config.upload_interval),
-        table_patience: image
+        table_wait_limit: image
             .table(topic)
             .filter(|_| !image.is_importing(&topic.name))
             .map(|table| table.interval.saturating_add(config.table_wait_max)),

@@ -42,7 +42,7 @@ const OF_ALL_MECHANISMS: [&str; 3] = [
 /// Whether a setting with a listener's prefix is applied, and if not, why. If the prefix matches several listeners, the
 /// earliest variant counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Use<'a> {
+enum Applicability<'a> {
     Applied,
     /// The setting is for a mechanism or an HTTP listener that is turned off, or for a listener that only other nodes
     /// have.
@@ -58,7 +58,7 @@ impl NodeConfig {
     pub fn stray_listener_settings(&self) -> Vec<&str> {
         let names = self.prefixed_names();
         names
-            .filter(|name| self.use_of(name) != Use::Applied)
+            .filter(|name| self.applicability(name) != Applicability::Applied)
             .collect()
     }
 
@@ -166,18 +166,18 @@ impl NodeConfig {
         let is_restriction = restricts(row.name, self.unmasked(name).unwrap_or_default());
         let needs_protocol =
             is_restriction || KEY_STORES.contains(&row.name) || SASL.contains(&row.name);
-        let problem = match self.use_of(name) {
-            Use::WrongProtocol(HTTP_LISTENER) if needs_protocol => {
+        let problem = match self.applicability(name) {
+            Applicability::WrongProtocol(HTTP_LISTENER) if needs_protocol => {
                 "the HTTP listener has no TLS; set chronik.http.tls".to_owned()
             }
-            Use::WrongProtocol(INTERNAL_LISTENER) if needs_protocol => {
+            Applicability::WrongProtocol(INTERNAL_LISTENER) if needs_protocol => {
                 "the internal listener has no TLS; set chronik.internal.tls".to_owned()
             }
-            Use::WrongProtocol(listener) if needs_protocol => format!(
+            Applicability::WrongProtocol(listener) if needs_protocol => format!(
                 "the listener {listener} is {}; change its protocol",
                 self.protocol_of(listener)
             ),
-            Use::Misplaced if is_restriction => {
+            Applicability::Misplaced if is_restriction => {
                 let names: Vec<_> = self.listeners.iter().map(|own| own.name.as_str()).collect();
                 format!(
                     "its prefix names no listener or mechanism that has this setting (the listeners are {}); correct the prefix",
@@ -192,19 +192,19 @@ impl NodeConfig {
         ))
     }
 
-    fn use_of(&self, name: &str) -> Use<'_> {
+    fn applicability(&self, name: &str) -> Applicability<'_> {
         let Some((scope, row)) = Setting::split_prefixed(name) else {
-            return Use::Misplaced;
+            return Applicability::Misplaced;
         };
         let clients = self.listeners.iter().map(|own| own.name.as_str());
         let uses = clients
             .chain([INTERNAL_LISTENER, HTTP_LISTENER])
             .filter_map(|listener| {
                 let rest = scope.strip_prefix(&Setting::scope(listener))?;
-                Some(self.use_on(listener, rest, row.name))
+                Some(self.applicability_on(listener, rest, row.name))
             });
-        match uses.min().unwrap_or(Use::Misplaced) {
-            Use::Misplaced if self.is_for_other_nodes(scope) => Use::Dormant,
+        match uses.min().unwrap_or(Applicability::Misplaced) {
+            Applicability::Misplaced if self.is_for_other_nodes(scope) => Applicability::Dormant,
             found => found,
         }
     }
@@ -224,45 +224,50 @@ impl NodeConfig {
         map.keys()
             .filter(|name| !is_own(name.as_str()))
             .any(|name| {
-                let is_named =
-                    |one: Mechanism| scope == Setting::scope(&format!("{name}.{}", one.name()));
+                let is_named = |mechanism: Mechanism| {
+                    scope == Setting::scope(&format!("{name}.{}", mechanism.name()))
+                };
                 scope == Setting::scope(name) || Mechanism::ALL.into_iter().any(is_named)
             })
     }
 
     /// Whether one listener applies the setting `name`. `rest` is the part of the prefix after the listener's name.
-    fn use_on<'a>(&self, listener: &'a str, rest: &str, name: &str) -> Use<'a> {
+    fn applicability_on<'a>(&self, listener: &'a str, rest: &str, name: &str) -> Applicability<'a> {
         let is_client = !matches!(listener, INTERNAL_LISTENER | HTTP_LISTENER);
         if name.starts_with("ssl.") || name.starts_with("chronik.ssl.") {
             return match rest {
-                "" if self.has_tls(listener) => Use::Applied,
+                "" if self.has_tls(listener) => Applicability::Applied,
                 "" if listener == HTTP_LISTENER
                     && self.http.is_none()
                     && self.registry.is_none() =>
                 {
-                    Use::Dormant
+                    Applicability::Dormant
                 }
-                "" => Use::WrongProtocol(listener),
-                _ => Use::Misplaced,
+                "" => Applicability::WrongProtocol(listener),
+                _ => Applicability::Misplaced,
             };
         }
         if !(name.starts_with("sasl.") || name.starts_with("connection")) {
             return match is_client && rest.is_empty() {
-                true => Use::Applied,
-                false => Use::Misplaced,
+                true => Applicability::Applied,
+                false => Applicability::Misplaced,
             };
         }
         let is_named =
             |mechanism: &str| rest.strip_prefix('.') == Some(&*Setting::scope(mechanism));
-        let mechanism = Mechanism::ALL.into_iter().find(|one| is_named(one.name()));
+        let mechanism = Mechanism::ALL
+            .into_iter()
+            .find(|mechanism| is_named(mechanism.name()));
         let is_of_mechanism = mechanism.is_some() || is_named("GSSAPI");
         match self.sasl.listeners.get(listener) {
-            _ if !is_client || !(rest.is_empty() || is_of_mechanism) => Use::Misplaced,
-            None => Use::WrongProtocol(listener),
-            Some(_) if rest.is_empty() => Use::Applied,
-            Some(_) if OF_ALL_MECHANISMS.contains(&name) => Use::Misplaced,
-            Some(sasl) if mechanism.is_some_and(|one| sasl.has(one)) => Use::Applied,
-            Some(_) => Use::Dormant,
+            _ if !is_client || !(rest.is_empty() || is_of_mechanism) => Applicability::Misplaced,
+            None => Applicability::WrongProtocol(listener),
+            Some(_) if rest.is_empty() => Applicability::Applied,
+            Some(_) if OF_ALL_MECHANISMS.contains(&name) => Applicability::Misplaced,
+            Some(sasl) if mechanism.is_some_and(|mechanism| sasl.has(mechanism)) => {
+                Applicability::Applied
+            }
+            Some(_) => Applicability::Dormant,
         }
     }
 }

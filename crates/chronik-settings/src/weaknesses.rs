@@ -341,8 +341,9 @@ mod tests {
             let found = config
                 .weaknesses(config.has_internal_listener())
                 .into_iter();
-            let found =
-                found.map(|one| one.code.to_owned() + if one.is_likely_mistake { "!" } else { "" });
+            let found = found.map(|weakness| {
+                weakness.code.to_owned() + if weakness.is_likely_mistake { "!" } else { "" }
+            });
             assert_eq!(found.collect::<Vec<_>>().join(" "), expected, "{change}");
         }
     }

@@ -59,11 +59,11 @@ impl Erasures {
         {
             return progress.clone();
         }
-        if let Some((erasures_ahead, (erasure, asked))) = (0..)
+        if let Some((erasures_ahead, (erasure, polled))) = (0..)
             .zip(&mut self.waiting)
             .find(|(_, (erasure, _))| erasure.id == request.erasure_id)
         {
-            *asked = now;
+            *polled = now;
             return Response {
                 erasures_ahead,
                 ..erasure.progress.clone()
@@ -109,8 +109,9 @@ impl Erasures {
 
     /// Drops the dry runs that their clients no longer poll. Call it between two steps.
     pub(crate) fn drop_abandoned(&mut self, now: Instant) {
-        self.waiting
-            .retain(|(erasure, asked)| !erasure.is_dry_run || now.since(*asked) < ABANDONED_AFTER);
+        self.waiting.retain(|(erasure, polled)| {
+            !erasure.is_dry_run || now.since(*polled) < ABANDONED_AFTER
+        });
     }
 
     /// Stores the new state of the first erasure after a step.
@@ -119,12 +120,12 @@ impl Erasures {
             .waiting
             .pop_front()
             .filter(|(former, _)| former.id == erasure.id);
-        let (_, asked) = former.expect("only the table's task removes one");
+        let (_, polled) = former.expect("only the table's task removes an erasure");
         if erasure.progress.is_done {
             self.finished.truncate(FINISHED_MAX - 1);
             self.finished.push_front((erasure.id, erasure.progress));
         } else {
-            self.waiting.push_front((erasure, asked));
+            self.waiting.push_front((erasure, polled));
         }
     }
 }

@@ -37,7 +37,7 @@ pub(crate) enum Error {
     /// This folder of the store lacks the list of the topic's last erasure.
     ErasuresMissing(String),
     /// No record has arrived for this long.
-    Silent(Duration),
+    RecordTimeout(Duration),
     /// A rewrite cannot reserve memory, because the files of other tables hold it.
     NoMemory,
     /// A bug in the writer.
@@ -87,7 +87,7 @@ impl fmt::Display for Error {
                 "rows of the topic were erased, and this store does not list them; copy the folder {folder} from the former \
                  store, or unset chronik.table.erasures on the topic and repeat the erasures"
             ),
-            Self::Silent(time) => write!(f, "the topic's leaders have sent no record for {time:?}"),
+            Self::RecordTimeout(time) => write!(f, "the topic's leaders have sent no record for {time:?}"),
             Self::NoMemory => f.write_str("the uploads of other tables hold the writer's memory"),
             Self::Internal(cause) => write!(f, "internal error: {cause}"),
         }

@@ -14,7 +14,7 @@ const FILE_MEMORY_BYTES: usize = 56 << 20;
 /// A larger file is counted as this size, which fits in the budget while no other file is being uploaded.
 pub(crate) const ONE_FILE_BYTES_MAX: usize = 40 << 20;
 /// A file of this size always fits.
-const ROOM_BYTES_MIN: usize = 64 << 10;
+const AVAILABLE_BYTES_MIN: usize = 64 << 10;
 
 /// Adds an amount to a shared counter, and subtracts it again when dropped.
 pub(crate) struct Share<'a>(&'a watch::Sender<usize>, usize);
@@ -57,8 +57,9 @@ impl Limits {
 
     pub(crate) async fn turn(&self, has_backlog: bool) -> [SemaphorePermit<'_>; 2] {
         let _waiting = Share::new(&self.waiting, 1);
-        let place = self.backlogs.acquire_many(has_backlog.into()).await;
-        [place, self.turns.acquire().await].map(|permit| permit.expect("it is never closed"))
+        let backlog_permit = self.backlogs.acquire_many(has_backlog.into()).await;
+        [backlog_permit, self.turns.acquire().await]
+            .map(|permit| permit.expect("the semaphores are never closed"))
     }
 
     /// Whether any table is waiting for a turn.
@@ -70,11 +71,11 @@ impl Limits {
     /// waiting for a turn.
     pub(crate) async fn unless_stalled<T>(
         &self,
-        patience: Duration,
+        stall_timeout: Duration,
         request: impl Future<Output = T>,
     ) -> Option<T> {
         let stalled = async {
-            sleep(patience).await;
+            sleep(stall_timeout).await;
             drop(self.waiting.subscribe().wait_for(|count| *count > 0).await);
         };
         tokio::select! {
@@ -85,20 +86,20 @@ impl Limits {
     }
 
     /// The maximum size of a new file. It leaves part of the free memory for the next file.
-    pub(crate) fn room(&self) -> usize {
-        self.room_beside(*self.stored.borrow())
+    pub(crate) fn available_bytes(&self) -> usize {
+        self.available_bytes_beside(*self.stored.borrow())
     }
 
-    fn room_beside(&self, stored: usize) -> usize {
-        (self.memory.saturating_sub(stored) / 4 * 3).max(ROOM_BYTES_MIN)
+    fn available_bytes_beside(&self, stored: usize) -> usize {
+        (self.memory.saturating_sub(stored) / 4 * 3).max(AVAILABLE_BYTES_MIN)
     }
 
     /// Waits up to `max_wait` until a file of `bytes` fits in the memory budget, and returns whether it fits.
-    pub(crate) async fn wait_for_room(&self, bytes: usize, patience: Duration) -> bool {
+    pub(crate) async fn wait_for_memory(&self, bytes: usize, max_wait: Duration) -> bool {
         let bytes = bytes.min(ONE_FILE_BYTES_MAX);
         let mut stored = self.stored.subscribe();
-        let fits = stored.wait_for(|stored| bytes <= self.room_beside(*stored));
-        timeout(patience, fits).await.is_ok()
+        let fits = stored.wait_for(|stored| bytes <= self.available_bytes_beside(*stored));
+        timeout(max_wait, fits).await.is_ok()
     }
 
     /// Counts a file against the memory budget while it is merged or uploaded.
@@ -117,15 +118,17 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
-    async fn uploads_that_hang_leave_room_and_stay_within_the_memory() {
+    async fn hanging_uploads_stay_within_the_memory_budget_and_a_small_file_still_fits() {
         let limits = Limits::new(1);
-        assert!(limits.wait_for_room(usize::MAX, SECOND).await);
-        let hanging: Vec<_> = (0..100).map(|_| limits.hold(limits.room())).collect();
-        assert!(limits.wait_for_room(ROOM_BYTES_MIN, SECOND).await);
-        assert!(!limits.wait_for_room(1 << 20, SECOND).await);
-        assert!(*limits.stored.borrow() <= FILE_MEMORY_BYTES + 100 * ROOM_BYTES_MIN);
+        assert!(limits.wait_for_memory(usize::MAX, SECOND).await);
+        let hanging: Vec<_> = (0..100)
+            .map(|_| limits.hold(limits.available_bytes()))
+            .collect();
+        assert!(limits.wait_for_memory(AVAILABLE_BYTES_MIN, SECOND).await);
+        assert!(!limits.wait_for_memory(1 << 20, SECOND).await);
+        assert!(*limits.stored.borrow() <= FILE_MEMORY_BYTES + 100 * AVAILABLE_BYTES_MIN);
         drop(hanging);
-        assert!(limits.room() >= ONE_FILE_BYTES_MAX);
+        assert!(limits.available_bytes() >= ONE_FILE_BYTES_MAX);
     }
 
     #[tokio::test(start_paused = true)]

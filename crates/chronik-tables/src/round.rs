@@ -31,15 +31,15 @@ const FILE_BYTES: usize = 32 << 20;
 const FETCH_BYTES: RangeInclusive<usize> = (256 << 10)..=(4 << 20);
 const FETCH_BYTES_PER_PARTITION: usize = 4 << 10;
 /// How long a round keeps its turn while it waits for a request, or for memory.
-const PATIENCE: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A round fails once no record has arrived for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
 /// A round ends after this long, so that a slow backfill still commits.
 const READ_TIME_MAX: Duration = Duration::from_secs(30);
 /// A round ends after this long if another table is waiting for a turn.
 const TURN_MAX: Duration = Duration::from_secs(5);
 /// How long a round waits for a leader to report the bounds of its log.
-const BOUNDS_PATIENCE: Duration = Duration::from_secs(3);
+const LOG_BOUNDS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The topic that a round reads, identified by both its name and its id.
 pub(crate) struct Source<'a> {
@@ -88,7 +88,7 @@ struct Rows<'a> {
     is_empty: bool,
     converter: Converter<'a>,
     /// How long a request may keep other tables waiting.
-    patience: Duration,
+    stall_timeout: Duration,
 }
 
 enum End {
@@ -116,7 +116,7 @@ impl<'a> Source<'a> {
     pub(crate) async fn logs(&self) -> Result<Logs, Error> {
         let partitions = self.check_id().await?;
         let named = partitions.iter().map(|id| (self.topic.to_owned(), *id));
-        let bounds = self.client.log_bounds(named.collect(), BOUNDS_PATIENCE);
+        let bounds = self.client.log_bounds(named.collect(), LOG_BOUNDS_TIMEOUT);
         let bounds = bounds.await.into_iter();
         let starts =
             bounds.filter_map(|((_, id), bounds)| Some((id, bounds.end.and(bounds.start)?)));
@@ -160,7 +160,7 @@ impl<'a> Source<'a> {
             file: FileWriter::new(columns.schema())?,
             is_empty: true,
             converter: Converter::new(self.registry.as_ref(), self.topic, columns),
-            patience: PATIENCE,
+            stall_timeout: STALL_TIMEOUT,
         };
         let (mut stops, mut error, mut turn) = (stops.clone(), None, None);
         let mut stalled = (previous == Previous::Failed).then(|| stops.clone());
@@ -229,7 +229,7 @@ impl<'a> Source<'a> {
                 Some((of, offset)) if of == *partition => Some(offset),
                 Some(_) | None => fetcher.position(self.topic, *partition),
             };
-            let (position, reached) = position.zip(reached).expect("it has been read");
+            let (position, reached) = position.zip(reached).expect("the partition has been read");
             if reached > position.offset {
                 let leader = cluster.leader(self.topic, *partition).ok();
                 position.epoch = position.epoch.max(leader.and_then(|leader| leader.epoch));
@@ -255,7 +255,7 @@ impl<'a> Source<'a> {
         }
         // The timeout grows, so that a source that is merely slow does not lose every turn.
         let waited = self.client.clock().now().since(start);
-        rows.patience = ((rows.patience + waited) * 2).min(TURN_MAX);
+        rows.stall_timeout = ((rows.stall_timeout + waited) * 2).min(TURN_MAX);
         Ok(())
     }
 
@@ -295,11 +295,12 @@ impl<'a> Source<'a> {
             file,
             converter,
             is_empty,
-            patience,
+            stall_timeout,
         } = rows;
         let (clock, limits) = (self.client.clock(), self.limits);
         let start = clock.now();
-        let (mut last_column, mut room) = (converter.columns.last_id(), limits.room());
+        let (mut last_column, mut available_bytes) =
+            (converter.columns.last_id(), limits.available_bytes());
         while file.encoded_bytes() < FILE_BYTES && file.held_bytes() < ONE_FILE_BYTES_MAX {
             let spent = clock.now().since(start);
             if spent >= READ_TIME_MAX || (spent >= TURN_MAX && limits.is_contended()) {
@@ -307,13 +308,16 @@ impl<'a> Source<'a> {
             }
             // Yield, because the requests of the other tables run on this thread too.
             consume_budget().await;
-            if file.held_bytes() > room {
-                if !limits.wait_for_room(file.held_bytes(), PATIENCE).await {
+            if file.held_bytes() > available_bytes {
+                if !limits
+                    .wait_for_memory(file.held_bytes(), STALL_TIMEOUT)
+                    .await
+                {
                     break;
                 }
-                room = limits.room();
+                available_bytes = limits.available_bytes();
             }
-            let record = match limits.unless_stalled(*patience, next(fetcher)).await {
+            let record = match limits.unless_stalled(*stall_timeout, next(fetcher)).await {
                 Some(Ok(Some(record))) if erased.binary_search(&identity(&record)).is_ok() => {
                     continue;
                 }
@@ -324,7 +328,7 @@ impl<'a> Source<'a> {
             };
             let left_out = Some((record.partition, record.offset));
             let row = match limits
-                .unless_stalled(*patience, converter.row(&record))
+                .unless_stalled(*stall_timeout, converter.row(&record))
                 .await
             {
                 Some(Ok(row)) => row,
@@ -347,11 +351,11 @@ impl<'a> Source<'a> {
 }
 
 async fn next(fetcher: &mut Fetcher) -> Result<Option<FetchedRecord>, Error> {
-    match timeout(SILENCE_MAX, fetcher.next()).await {
+    match timeout(RECORD_TIMEOUT, fetcher.next()).await {
         // Retention has moved the log start offset, which the next round will read.
         Ok(Err(ClientError::OffsetOutOfRange { .. })) => Ok(None),
         Ok(fetched) => Ok(fetched?),
-        Err(_) => Err(Error::Silent(SILENCE_MAX)),
+        Err(_) => Err(Error::RecordTimeout(RECORD_TIMEOUT)),
     }
 }
 

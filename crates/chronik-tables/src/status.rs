@@ -28,7 +28,7 @@ const BEHIND_MARGIN: Duration = Duration::from_secs(60);
 
 pub(crate) struct Status {
     /// When the table was assigned to this writer.
-    taken: Instant,
+    assigned_at: Instant,
     interval: Duration,
     history: Duration,
     /// The report fields that come from the table's newest version.
@@ -54,9 +54,9 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    pub(crate) fn new(taken: Instant, interval: Duration, history: Duration) -> Self {
+    pub(crate) fn new(assigned_at: Instant, interval: Duration, history: Duration) -> Self {
         Self {
-            taken,
+            assigned_at,
             interval,
             history,
             stored: TableReport::default(),
@@ -112,12 +112,12 @@ impl Status {
 
     pub(crate) fn report(&self, topic: &str, now: Instant) -> TableReport {
         let signed = |count: u128| i64::try_from(count).unwrap_or(i64::MAX);
-        let upkeep = [
+        let maintenance = [
             ("merge", &self.merge_error),
             ("removal of expired rows", &self.retention_error),
             ("sweep", &self.sweep_error),
         ];
-        let upkeep_error = (upkeep.into_iter())
+        let upkeep_error = (maintenance.into_iter())
             .find_map(|(step, error)| Some(format!("{step}: {}", error.as_ref()?)));
         TableReport {
             name: topic.into(),
@@ -137,7 +137,7 @@ impl Status {
             lag_offsets: self.lag.map_or(-1, |lag| signed(lag.into())),
             complete_age_ms: (self.complete).map_or(-1, |at| signed(now.since(at).as_millis())),
             has_caught_up: self.caught_up.is_some(),
-            is_behind: now.since(self.caught_up.unwrap_or(self.taken))
+            is_behind: now.since(self.caught_up.unwrap_or(self.assigned_at))
                 > 2 * self.interval + BEHIND_MARGIN,
             unavailable_partitions: self.unavailable.iter().map(|id| id.get()).collect(),
             error: self.error.clone().map(Into::into),
@@ -210,7 +210,7 @@ mod tests {
             let mut status = Status::new(Instant::default(), Duration::ZERO, Duration::ZERO);
             status.observe(metadata);
             let gaps = status.report("t", Instant::default()).gaps.into_iter();
-            gaps.map(|it| (it.partition, it.from, it.to, it.found_ms))
+            gaps.map(|gap| (gap.partition, gap.from, gap.to, gap.found_ms))
                 .collect::<Vec<_>>()
         };
         let gap = Gap {

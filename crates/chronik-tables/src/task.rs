@@ -22,7 +22,7 @@ use chronik_types::{Instant, PartitionId};
 use self::backlog::Backlog;
 use self::origins::Origins;
 use self::time_slice::TimeSlices;
-use self::upkeep::Upkeep;
+use self::upkeep::Maintenance;
 use crate::progress::{Gap, Progress};
 use crate::round::{Logs, Previous, Read, Source};
 use crate::rows::Identity;
@@ -37,7 +37,7 @@ use crate::{Error, Node, node};
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(15);
 /// The minimum time between rounds that clients request.
-const ASKED_PAUSE: Duration = Duration::from_secs(1);
+const REQUESTED_ROUND_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Task {
     shared: Arc<Shared>,
@@ -60,7 +60,7 @@ pub(crate) struct Task {
     erasure_pause: Instant,
     /// The records that were erased from an earlier table of this topic; `None` until the lists have been read.
     erased: Option<Vec<Identity>>,
-    upkeep: Upkeep,
+    maintenance: Maintenance,
 }
 
 impl Task {
@@ -84,7 +84,7 @@ impl Task {
             previous: Previous::ReachedStops,
             unavailable: Vec::new(),
             backlog: Backlog::default(),
-            upkeep: Upkeep::default(),
+            maintenance: Maintenance::default(),
             slices: TimeSlices::default(),
             erasure_pause: Instant::default(),
             erased: None,
@@ -97,18 +97,18 @@ impl Task {
         let mut start = next_round;
         loop {
             self.plan_sweep_of_erased();
-            let next = [self.upkeep.next(), self.next_erasure()]
+            let next = [self.maintenance.next(), self.next_erasure()]
                 .into_iter()
                 .flatten()
                 .fold(next_round, Instant::min);
             tokio::select! {
                 () = clock.sleep_until(next) => {
-                    self.run_upkeep().await;
+                    self.run_maintenance().await;
                     self.run_erasure().await;
                 }
                 () = self.controls.commit_now.notified() => {
                     // A requested commit reloads the table's metadata from the store, even if the topic has no new records.
-                    (self.seen, next_round) = (None, next_round.min(start + ASKED_PAUSE));
+                    (self.seen, next_round) = (None, next_round.min(start + REQUESTED_ROUND_PAUSE));
                 }
             }
             if next_round > clock.now() {
@@ -187,7 +187,7 @@ impl Task {
             return Err(Error::NoRegistry);
         }
         let current = self.table.current(&base).await?;
-        self.plan_upkeep();
+        self.plan_maintenance();
         let mut gaps = progress.fit(&logs.known);
         self.observe(&base, &progress, &logs);
         self.backlog.plan(&progress, &logs);
@@ -203,7 +203,10 @@ impl Task {
         let read = self.read(&source, &mut progress, columns).await?;
         source.check_id().await?;
         for (partition, log) in &logs.known {
-            let position = progress.positions.get_mut(partition).expect("it is fitted");
+            let position = progress
+                .positions
+                .get_mut(partition)
+                .expect("`fit` adds a position for every known log");
             if *position != before.positions[partition] {
                 position.epoch = position.epoch.max(log.epoch);
             }

@@ -220,7 +220,7 @@ impl<'a> Converter<'a> {
         let text = envelope.schema.to_string();
         let (bytes, key) = (text.len(), ValueType::Embedded(text));
         if !self.bindings.contains_key(&key) {
-            self.make_room();
+            self.clear_cache_if_full();
             self.schema_bytes += bytes;
             self.bind(key.clone(), &envelope.column_type(), envelope.type_name());
         }
@@ -286,7 +286,7 @@ impl<'a> Converter<'a> {
         Ok(decoded.map_err(|cause| format!("the bytes do not match {}: {cause}", name())))
     }
 
-    fn make_room(&mut self) {
+    fn clear_cache_if_full(&mut self) {
         if self.schemas.len() >= SCHEMAS_MAX || self.schema_bytes > SCHEMA_BYTES_MAX {
             (self.schemas, self.schema_bytes) = (BTreeMap::new(), 0);
             self.bindings.clear();
@@ -297,7 +297,7 @@ impl<'a> Converter<'a> {
         if let Some(lookup) = self.schemas.get(&source) {
             return Ok(lookup.clone());
         }
-        self.make_room();
+        self.clear_cache_if_full();
         let fetched = within_lookup_timeout(Box::pin(fetch(registry, self.topic, source))).await;
         let lookup = match fetched {
             Ok(Some((id, (schema, bytes)))) => {

@@ -129,7 +129,11 @@ impl TlsContext {
         R: AsyncRead + Unpin,
         W: AsyncWrite + Unpin,
     {
-        let config = self.stores().client.clone().expect("only a peer connects");
+        let config = self
+            .stores()
+            .client
+            .clone()
+            .expect("only a context with Role::Peer opens connections");
         let name = ServerName::try_from(host.to_owned());
         let name = name.map_err(|_| HandshakeError::Refused(rustls::Error::UnsupportedNameType))?;
         let end = UnbufferedClientConnection::new(config, name);

@@ -43,7 +43,7 @@ pub enum HandshakeError {
 
 impl HandshakeError {
     /// Whether this end rejected the peer because its certificate was invalid or missing.
-    pub fn is_of_peer_certificate(&self) -> bool {
+    pub fn is_peer_certificate_error(&self) -> bool {
         matches!(
             self,
             Self::Refused(Error::InvalidCertificate(_) | Error::NoCertificatesPresented)

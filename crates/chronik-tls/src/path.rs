@@ -75,7 +75,9 @@ impl Search<'_> {
             .filter(|(sent, _)| sent.may_issue_below(depth) && sent.signed != certificate.signed);
         let issuers = anchors.chain(sent);
         let mut error = PathError::Invalid(CertificateError::UnknownIssuer);
-        for (issuer, is_anchor) in issuers.filter(|(one, _)| one.subject == certificate.issuer) {
+        for (issuer, is_anchor) in
+            issuers.filter(|(issuer, _)| issuer.subject == certificate.issuer)
+        {
             let Some(left) = signatures_left.checked_sub(1) else {
                 break;
             };

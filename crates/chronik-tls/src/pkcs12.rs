@@ -19,7 +19,7 @@ const ENCRYPTED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
 const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
 /// The attributes that mark a certificate as an entry of the store: a key's own certificate, or one that keytool has
 /// imported as trusted.
-const OF_AN_ENTRY: [&str; 2] = ["1.2.840.113549.1.9.21", "2.16.840.1.113894.746875.1.1"];
+const ENTRY_ATTRIBUTES: [&str; 2] = ["1.2.840.113549.1.9.21", "2.16.840.1.113894.746875.1.1"];
 
 /// Reads the entries of a store. As in Java, the integrity check is skipped if there is no password.
 pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Entries> {
@@ -69,7 +69,7 @@ fn read_bags(bags: &[u8], entries: &mut Entries) -> der::Result<()> {
                 let mut attributes = Der(bag.optional(SET)?.unwrap_or_default());
                 let mut is_entry = false;
                 while !attributes.is_empty() {
-                    is_entry |= OF_AN_ENTRY.contains(&attributes.sequence()?.oid()?.as_str());
+                    is_entry |= ENTRY_ATTRIBUTES.contains(&attributes.sequence()?.oid()?.as_str());
                 }
                 if !is_entry {
                     entries.issuers.push(entries.certificates.len());

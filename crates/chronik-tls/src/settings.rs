@@ -116,7 +116,7 @@ impl TlsSettings {
     }
 
     /// Whether `self` and `other` name the same certificate and private key.
-    pub fn has_key_of(&self, other: &Self) -> bool {
+    pub fn has_same_key_as(&self, other: &Self) -> bool {
         (&self.keystore, &self.key, &self.key_password)
             == (&other.keystore, &other.key, &other.key_password)
     }

@@ -39,15 +39,23 @@ static PSS_KEY_SCHEMES: [(u16, &RsaParameters); 3] = [
 /// The algorithms of `ring` come first, so that a peer that has a choice uses them.
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let ring = ring_provider().signature_verification_algorithms;
-    let added = || ECDSA.iter().map(|one| (one.1.scheme(), one as Algorithm));
+    let added = || {
+        ECDSA
+            .iter()
+            .map(|algorithm| (algorithm.1.scheme(), algorithm as Algorithm))
+    };
     let sha512: (_, &[Algorithm]) = (Hash::Sha512.scheme(), &[]);
     let mapping = ring.mapping.iter().copied().chain([sha512]);
     let mapping = mapping.map(|(scheme, algorithms)| {
-        let added = added().filter_map(|(own, one)| (own == scheme).then_some(one));
+        let added = added().filter_map(|(own, algorithm)| (own == scheme).then_some(algorithm));
         let all: Vec<Algorithm> = algorithms.iter().copied().chain(added).collect();
         (scheme, &*all.leak())
     });
-    let all = ring.all.iter().copied().chain(added().map(|(_, one)| one));
+    let all = ring
+        .all
+        .iter()
+        .copied()
+        .chain(added().map(|(_, algorithm)| algorithm));
     WebPkiSupportedAlgorithms {
         all: all.collect::<Vec<_>>().leak(),
         mapping: mapping.collect::<Vec<_>>().leak(),
@@ -91,9 +99,11 @@ pub(crate) fn has_signed_handshake(
     }
     let of_scheme = ALGORITHMS.mapping.iter().filter(|(own, _)| *own == scheme);
     let mut algorithms = of_scheme.flat_map(|(_, algorithms)| algorithms.iter());
-    algorithms.any(|one| {
-        *one.public_key_alg_id() == *signer.key_algorithm
-            && one.verify_signature(signer.key, message, signature).is_ok()
+    algorithms.any(|algorithm| {
+        *algorithm.public_key_alg_id() == *signer.key_algorithm
+            && algorithm
+                .verify_signature(signer.key, message, signature)
+                .is_ok()
     })
 }
 
@@ -109,14 +119,16 @@ pub(crate) fn has_signed_certificate(
     if let Some(pss) = Pss::parse(certificate.signature_algorithm) {
         return Some(has_rsa_key(issuer) && pss.verify(key, message, signature));
     }
-    let is_of_key = |one: &&Algorithm| *one.public_key_alg_id() == *issuer.key_algorithm;
-    let is_named = |one: &&Algorithm| *one.signature_alg_id() == *certificate.signature_algorithm;
+    let is_of_key =
+        |algorithm: &&Algorithm| *algorithm.public_key_alg_id() == *issuer.key_algorithm;
+    let is_named =
+        |algorithm: &&Algorithm| *algorithm.signature_alg_id() == *certificate.signature_algorithm;
     // Return `None` only if the key type or the algorithm is unknown. A mismatch between them is not an unsupported
     // algorithm, because another CA with the same name may have another type of key.
     ALGORITHMS.all.iter().find(is_of_key)?;
     ALGORITHMS.all.iter().find(is_named)?;
     let mut algorithms = ALGORITHMS.all.iter().filter(is_of_key).filter(is_named);
-    Some(algorithms.any(|one| one.verify_signature(key, message, signature).is_ok()))
+    Some(algorithms.any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok()))
 }
 
 /// Whether the key is an RSA key that is too short to have 2,048 bits.

@@ -88,10 +88,13 @@ impl Stores {
         let (chain, trusted) = (parse(self.chain()), parse(self.credentials.trusted()));
         let is_current = |subject: &[u8]| {
             let mut all = chain.iter().chain(&trusted);
-            all.any(|one| one.subject == subject && one.not_after >= now)
+            all.any(|certificate| certificate.subject == subject && certificate.not_after >= now)
         };
-        let mut intermediates = chain[1..].iter().filter(|one| one.subject != one.issuer);
-        chain[0].not_after < now || intermediates.any(|one| !is_current(one.subject))
+        let mut intermediates = chain[1..]
+            .iter()
+            .filter(|certificate| certificate.subject != certificate.issuer);
+        chain[0].not_after < now
+            || intermediates.any(|intermediate| !is_current(intermediate.subject))
     }
 
     /// Checks another node's chain as handshakes in both directions would. Without `host`, the host name is not
@@ -138,7 +141,7 @@ impl Stores {
 
     /// Checks that this certificate can replace that of `previous`: a client that accepts the previous certificate for
     /// one of `hosts` must have no reason to reject this one, other than its CA. `now` is in seconds since 1970.
-    pub fn check_succeeds(
+    pub fn check_can_replace(
         &self,
         previous: &Self,
         hosts: &[String],
@@ -148,10 +151,16 @@ impl Stores {
         let leaf = new.first().expect("a server has a certificate");
         let validity = path::check_validity(leaf, path::at(now));
         validity.map_err(|error| explain(&error))?;
-        let is_issuer =
-            |one: &&Certificate<'_>| one.subject == leaf.issuer && one.subject != one.issuer;
-        let is_valid = |one: &Certificate<'_>| path::check_validity(one, path::at(now)).is_ok();
-        let had_issuer = old[1..].iter().chain(&new[1..]).any(|one| is_issuer(&one));
+        let is_issuer = |certificate: &&Certificate<'_>| {
+            certificate.subject == leaf.issuer && certificate.subject != certificate.issuer
+        };
+        let is_valid = |certificate: &Certificate<'_>| {
+            path::check_validity(certificate, path::at(now)).is_ok()
+        };
+        let had_issuer = old[1..]
+            .iter()
+            .chain(&new[1..])
+            .any(|certificate| is_issuer(&certificate));
         if had_issuer && !new[1..].iter().filter(is_issuer).any(is_valid) {
             let issuer = leaf.issuer();
             return Err(format!(

@@ -37,7 +37,8 @@ impl Trust {
         certificates: Vec<CertificateDer<'static>>,
         provider: &Arc<CryptoProvider>,
     ) -> Self {
-        let may_issue = |der: &&CertificateDer<'_>| parse(der).is_ok_and(|one| one.may_issue());
+        let may_issue =
+            |der: &&CertificateDer<'_>| parse(der).is_ok_and(|certificate| certificate.may_issue());
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.iter().filter(may_issue).cloned());
         let (roots, provider) = (Arc::new(roots), Arc::clone(provider));
@@ -105,8 +106,10 @@ impl Trust {
         let intermediates = intermediates.iter().map(|der| Certificate::parse(der));
         let sent: Option<Vec<_>> = intermediates.chain([Certificate::parse(der)]).collect();
         sent.is_none_or(|sent| {
-            let is_issuer = |subject: &[u8]| sent.iter().any(|one| one.issuer == subject);
-            sent.iter().any(|one| one.has_name_constraints)
+            let is_issuer =
+                |subject: &[u8]| sent.iter().any(|certificate| certificate.issuer == subject);
+            sent.iter()
+                .any(|certificate| certificate.has_name_constraints)
                 || (self.parsed()).any(|ca| ca.has_name_constraints && is_issuer(ca.subject))
         })
     }

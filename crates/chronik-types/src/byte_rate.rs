@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_saved_up_and_only_another_rate_forgets_the_debt() {
+    fn idle_time_earns_no_credit_and_only_a_rate_change_clears_the_delay() {
         let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
         let mut limit = ByteRate::new(Some(1));
         assert_eq!(limit.spend(at(1000), 3600), at(3_601_000));

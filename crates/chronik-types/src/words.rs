@@ -4,15 +4,15 @@ use std::fmt;
 use std::time::Duration;
 
 /// The maximum number of names that a sentence lists.
-const NAMED: usize = 5;
+const NAMES_MAX: usize = 5;
 
 /// Lists the first few names, followed by the number of remaining ones.
 pub fn some_of(names: impl IntoIterator<Item = impl fmt::Display>) -> String {
     let mut names = names.into_iter();
     let first: Vec<_> = names
         .by_ref()
-        .take(NAMED)
-        .map(|it| it.to_string())
+        .take(NAMES_MAX)
+        .map(|name| name.to_string())
         .collect();
     match names.count() {
         0 => first.join(", "),

@@ -52,11 +52,11 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
             rpc::decode_transfer_response,
             rpc::encode_transfer_response,
         ),
-        7 => round_trip(body, rpc::decode_forgotten, |had| {
-            rpc::encode_forgotten(had.as_ref())
+        7 => round_trip(body, rpc::decode_lost_entries, |had| {
+            rpc::encode_lost_entries(had.as_ref())
         }),
-        8 => round_trip(body, chunks::decode_answer, |vote| {
-            chunks::encode_answer(vote.as_ref())
+        8 => round_trip(body, chunks::decode_chunk_response, |vote| {
+            chunks::encode_chunk_response(vote.as_ref())
         }),
         _ => assemble(body),
     }

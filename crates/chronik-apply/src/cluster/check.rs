@@ -27,7 +27,7 @@ impl Cluster<'_> {
         plan: &mut Plan,
         purpose: Purpose,
     ) -> Result<(), Error> {
-        let (mut problems, mut passing, mut denied) = (plan.problems.clone(), None, 0);
+        let (mut problems, mut transient, mut denied) = (plan.problems.clone(), None, 0);
         for (change, error) in self.refusals(plan).await? {
             match error.code() {
                 Some(
@@ -41,7 +41,7 @@ impl Cluster<'_> {
                     | ErrorCode::TopicAlreadyExists
                     | ErrorCode::ReassignmentInProgress,
                 ) => {
-                    passing.get_or_insert_with(|| describe(spec, change, &error));
+                    transient.get_or_insert_with(|| describe(spec, change, &error));
                 }
                 _ => problems.push(describe(spec, change, &error)),
             }
@@ -56,10 +56,10 @@ impl Cluster<'_> {
             problems.extend(self.check_access(plan).await?);
         }
         if !problems.is_empty() {
-            problems.extend(passing);
+            problems.extend(transient);
             return Err(Error::Refused(problems));
         }
-        passing.map_or(Ok(()), |text| Err(Error::Failed(text)))
+        transient.map_or(Ok(()), |text| Err(Error::Failed(text)))
     }
 
     async fn refusals<'a>(

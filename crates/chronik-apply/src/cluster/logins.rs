@@ -35,7 +35,7 @@ impl Cluster<'_> {
         let logins = concurrently(CONNECTIONS_MAX, users, async |(user, password, stored)| {
             let mut results = BTreeMap::new();
             for &mechanism in stored.keys() {
-                let fits = match self.password_check {
+                let is_valid = match self.password_check {
                     Some(check) => Some(check(user, mechanism, password).await),
                     None => {
                         let login = Sasl::Scram {
@@ -47,10 +47,10 @@ impl Cluster<'_> {
                         self.log_in(login, &disabled).await?
                     }
                 };
-                results.extend(fits.map(|fits| (mechanism, fits)));
+                results.extend(is_valid.map(|is_valid| (mechanism, is_valid)));
             }
             if results.is_empty() && may_use_plain {
-                let fits = self
+                let is_valid = self
                     .log_in(
                         Sasl::Plain {
                             user: user.to_owned(),
@@ -59,7 +59,7 @@ impl Cluster<'_> {
                         &disabled,
                     )
                     .await?;
-                results.extend(stored.keys().next_back().copied().zip(fits));
+                results.extend(stored.keys().next_back().copied().zip(is_valid));
             }
             Ok((user.to_owned(), results))
         });

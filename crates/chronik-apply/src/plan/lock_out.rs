@@ -37,7 +37,7 @@ impl LockOut<'_> {
             .loss_of_administration()
             .map(|origin| (origin, AclOperation::Alter, Resource::CLUSTER));
         let (origin, operation, resource) =
-            administration.or_else(|| self.loss_of_sight(spec, own))?;
+            administration.or_else(|| self.loss_of_read_access(spec, own))?;
         let hint = if self.state.is_chronik {
             ""
         } else {
@@ -95,7 +95,7 @@ impl LockOut<'_> {
         cause.map(|(_, origin)| *origin)
     }
 
-    fn loss_of_sight<'a>(
+    fn loss_of_read_access<'a>(
         &self,
         spec: &'a Spec,
         principal: &Principal,

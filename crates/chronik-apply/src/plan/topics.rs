@@ -314,7 +314,7 @@ fn misplaced(name: &str, state: &State) -> Option<String> {
         return None;
     }
     if Setting::by_name(name).is_some() {
-        return Some("belongs into the configuration of each node".to_owned());
+        return Some("belongs in the configuration of each node".to_owned());
     }
     let synonym = topic_config(name).and_then(|row| row.broker_synonym);
     match synonym.or_else(|| nearest(name, BROKER_CONFIGS.iter().map(|row| row.name))) {

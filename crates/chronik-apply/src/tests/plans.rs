@@ -27,7 +27,7 @@ topics: {a-new: {}, compacted: {}, gives-up: {}, keeps: {config: {retention.ms: 
 }
 
 #[test]
-fn spellings_and_operational_settings_are_no_drift() {
+fn equivalent_spellings_and_operational_settings_are_not_drift() {
     let cluster = state("
 quotas: {ip: '0:0:0:0:0:0:0:1', connection_creation_rate: 5}
 topics:
@@ -61,7 +61,7 @@ users: {a: {acls: {topic: 'secret-*', deny: all}}}";
 }
 
 #[test]
-fn a_forgotten_table_needs_a_confirmation() {
+fn omitting_the_table_setting_of_a_topic_needs_a_confirmation() {
     let cluster = state("topics: {a: {config: {chronik.table: append}}}");
     assert!(plan("topics: {a}", &cluster).contains("risk: a lists no chronik.table"));
     assert!(!plan("topics: {a: {config: {chronik.table: off}}}", &cluster).contains("risk"));

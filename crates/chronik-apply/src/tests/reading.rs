@@ -109,7 +109,7 @@ fn a_merge_key_supplies_what_a_mapping_lacks() {
 }
 
 #[test]
-fn strimzis_resources_are_read_and_what_is_left_out_is_named() {
+fn strimzi_resources_are_read_and_ignored_fields_are_reported() {
     let text = "
 apiVersion: kafka.strimzi.io/v1beta2
 kind: KafkaTopic

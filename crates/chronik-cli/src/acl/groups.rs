@@ -19,7 +19,7 @@ pub(crate) fn requirement() -> String {
 
 /// Returns the running nodes that do not apply group ACLs, because no client on them has groups or because a listener
 /// ignores the groups in its tokens.
-pub(crate) async fn nodes_without(client: &Client) -> Result<Vec<NodeId>, ClientError> {
+pub(crate) async fn nodes_without_groups(client: &Client) -> Result<Vec<NodeId>, ClientError> {
     let level = client.finalised_level(ChronikVersion::NAME).await?;
     let has_level = level >= ChronikVersion::GroupAcls as i16;
     let mut nodes = Vec::new();
@@ -53,7 +53,7 @@ pub(crate) async fn nodes_without(client: &Client) -> Result<Vec<NodeId>, Client
 
 /// Returns a warning about the nodes that do not apply group ACLs, or `None` if every running node applies them.
 pub(crate) async fn warning(client: &Client) -> Option<String> {
-    match nodes_without(client).await {
+    match nodes_without_groups(client).await {
         Ok(nodes) if nodes.is_empty() => None,
         Ok(nodes) => Some(format!(
             "ACLs of groups match no client on node {}: {}",

@@ -25,10 +25,10 @@ use super::{checked_plan, explain, files};
 use crate::Failure;
 
 /// How long a transient failure is retried.
-const PATIENCE: Duration = Duration::from_secs(600);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// The interval at which the metadata is polled while applying the files waits for an upgrade or a restore.
-const WAIT_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const STORE_WAIT_MAX: Duration = Duration::from_secs(20);
 const RECHECK_PAUSE_MIN: Duration = Duration::from_secs(5);
 
@@ -171,13 +171,14 @@ impl StartupFiles {
     ) -> LocalBoxFuture<'_, Result<AppliedAtStart, String>> {
         Box::pin(async move {
             let spec = self.spec.as_ref()?;
-            let mode = self.wait_for_turn(&*node, spec).await;
+            let mode = self.wait_until_applicable(&*node, spec).await;
             let (began, mut pause) = (Instant::now(), Duration::from_millis(250));
             loop {
                 match self.attempt(&node, spec, mode).await {
                     Ok(applied) => return Ok(applied),
                     Err(error)
-                        if matches!(error, Error::Refused(_)) || began.elapsed() > PATIENCE =>
+                        if matches!(error, Error::Refused(_))
+                            || began.elapsed() > RETRY_TIMEOUT =>
                     {
                         return Err(explain(error).message);
                     }
@@ -195,7 +196,7 @@ impl StartupFiles {
         Box::pin(async move {
             let mut spent = Duration::ZERO;
             loop {
-                tokio::time::sleep((spent * 20).clamp(RECHECK_PAUSE_MIN, PATIENCE)).await;
+                tokio::time::sleep((spent * 20).clamp(RECHECK_PAUSE_MIN, RETRY_TIMEOUT)).await;
                 let began = Instant::now();
                 let spec = if has_pipe(&self.path) {
                     self.spec.clone().ok()
@@ -217,7 +218,7 @@ impl StartupFiles {
 
     /// Waits until all nodes support recording the applied files, and until any backup that conflicts with the files
     /// has been restored.
-    async fn wait_for_turn(&self, node: &dyn OwnNode, spec: &Spec) -> Mode {
+    async fn wait_until_applicable(&self, node: &dyn OwnNode, spec: &Spec) -> Mode {
         let (mut is_unrecorded, mut logged, mut awaited) = (false, None, None);
         let mut items = Items::new();
         loop {
@@ -264,7 +265,7 @@ impl StartupFiles {
                     Some(_) => {}
                 }
             }
-            tokio::time::sleep(WAIT_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -62,31 +62,32 @@ pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
         Failure::new(ExitCode::Usage, text)
     };
     let config = given::read_without_secret(file);
-    let told = told(&config.map_err(|failure| or_else(&failure.message))?);
-    match told.is_empty() {
+    let advertised_addresses =
+        advertised_addresses(&config.map_err(|failure| or_else(&failure.message))?);
+    match advertised_addresses.is_empty() {
         true => Err(or_else(&format!(
             "{file} has no client address: set advertised.listeners or listeners in it"
         ))),
-        false => Ok(told),
+        false => Ok(advertised_addresses),
     }
 }
 
 /// Returns the addresses that a node advertises to clients, as far as its configuration states them explicitly.
-fn told(config: &NodeConfig) -> Vec<String> {
+fn advertised_addresses(config: &NodeConfig) -> Vec<String> {
     if config.advertised.is_empty() && config.given("listeners").is_none() {
         return Vec::new();
     }
     let listeners = config.listeners.iter();
-    let told = listeners.map(|listener| config.told_of(listener).clone());
-    let told = told.filter(|told| told.port != 0);
-    let told = told.map(|told| match told.is_wildcard() {
+    let endpoint = listeners.map(|listener| config.advertised_endpoint(listener).clone());
+    let endpoint = endpoint.filter(|endpoint| endpoint.port != 0);
+    let endpoint = endpoint.map(|endpoint| match endpoint.is_wildcard() {
         true => Endpoint {
             host: chronik_io::host_name(),
-            ..told
+            ..endpoint
         },
-        false => told,
+        false => endpoint,
     });
-    told.map(|told| told.address()).collect()
+    endpoint.map(|endpoint| endpoint.address()).collect()
 }
 
 #[cfg(test)]
@@ -95,34 +96,38 @@ mod tests {
 
     use super::*;
 
-    fn told_by(given: &[(&str, &str)]) -> Vec<String> {
+    fn advertised_with(given: &[(&str, &str)]) -> Vec<String> {
         let given = given.iter();
         let given = given.map(|(n, v)| ((*n).to_owned(), (*v).to_owned(), Source::File));
-        told(&NodeConfig::resolve(given).unwrap())
+        advertised_addresses(&NodeConfig::resolve(given).unwrap())
     }
 
     #[test]
-    fn a_cluster_is_asked_where_a_nodes_clients_are_told_to_go() {
+    fn a_configuration_file_gives_the_advertised_addresses() {
         let two = ("listeners", "0.0.0.0:9092,NEAR=10.0.0.1:9093");
-        let told = told_by(&[two, ("advertised.listeners", "kafka.example:19092")]);
-        assert_eq!(told, ["kafka.example:19092", "10.0.0.1:9093"]);
+        let advertised_addresses =
+            advertised_with(&[two, ("advertised.listeners", "kafka.example:19092")]);
+        assert_eq!(
+            advertised_addresses,
+            ["kafka.example:19092", "10.0.0.1:9093"]
+        );
 
         let every = ("listeners", "0.0.0.0:9092");
         let own = format!("{}:9092", chronik_io::host_name());
-        assert_eq!(told_by(&[every]), [own]);
+        assert_eq!(advertised_with(&[every]), [own]);
         let others = ("chronik.voters", "1@a.example:9192,2@b.example:9192");
         let secret = ("chronik.cluster.secret.file", "secret");
         let second = ("node.id", "2");
         assert_eq!(
-            told_by(&[every, others, secret, second]),
+            advertised_with(&[every, others, secret, second]),
             ["b.example:9092"]
         );
     }
 
     #[test]
-    fn an_address_that_nobody_wrote_down_is_none() {
-        assert!(told_by(&[("node.id", "2")]).is_empty());
-        assert!(told_by(&[("listeners", "127.0.0.1:0")]).is_empty());
+    fn a_configuration_without_a_fixed_client_port_gives_no_address() {
+        assert!(advertised_with(&[("node.id", "2")]).is_empty());
+        assert!(advertised_with(&[("listeners", "127.0.0.1:0")]).is_empty());
     }
 
     #[test]

@@ -51,15 +51,15 @@ struct Readiness {
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let node = operate::node(args);
-    let patience = args.get_one::<Duration>("wait").copied();
-    let patience = patience.unwrap_or_default();
+    let wait_max = args.get_one::<Duration>("wait").copied();
+    let wait_max = wait_max.unwrap_or_default();
     let started = Instant::now();
     let client = loop {
         // The connection is retried, because the only bootstrap server may be the node that was just restarted.
         match target.connect(ClientOptions::default()).await {
             Ok(client) => break client,
             Err(error)
-                if advice::explain(&error).is_none() && started.elapsed() + POLL < patience =>
+                if advice::explain(&error).is_none() && started.elapsed() + POLL < wait_max =>
             {
                 tokio::time::sleep(POLL).await;
             }
@@ -68,7 +68,7 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     };
     let mut readiness = check(&client, node).await?;
     while !readiness.blockers.is_empty() {
-        let left = patience.saturating_sub(started.elapsed());
+        let left = wait_max.saturating_sub(started.elapsed());
         let again = async {
             tokio::time::sleep(POLL).await;
             check(&client, node).await

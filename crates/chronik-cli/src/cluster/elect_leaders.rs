@@ -86,7 +86,7 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         out.line(&table(&header, &[1, 2], rows))?;
     }
     out.flush()?;
-    match elections.iter().filter(|e| !is_led_as_wanted(e)).count() {
+    match elections.iter().filter(|e| !has_desired_leader(e)).count() {
         0 => Ok(()),
         failed => Err(Failure::new(
             ExitCode::Failure,
@@ -129,7 +129,7 @@ fn leader(leaders: &Leaders, election: &Election) -> Option<NodeId> {
     *leaders.get(&election.topic)?.get(&election.partition)?
 }
 
-fn is_led_as_wanted(election: &Election) -> bool {
+fn has_desired_leader(election: &Election) -> bool {
     match &election.result {
         Ok(()) => true,
         Err(error) => error.code() == Some(ErrorCode::ElectionNotNeeded),
@@ -139,7 +139,7 @@ fn is_led_as_wanted(election: &Election) -> bool {
 fn outcome(election: &Election) -> String {
     match &election.result {
         Ok(()) => "elected".to_owned(),
-        Err(_) if is_led_as_wanted(election) => "not needed".to_owned(),
+        Err(_) if has_desired_leader(election) => "not needed".to_owned(),
         // The message alone is enough, because the table row already names the partition.
         Err(ClientError::Refused {
             message: Some(message),

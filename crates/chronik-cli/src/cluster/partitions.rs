@@ -8,7 +8,7 @@ use chronik_types::{CollectBTree, NodeId, PartitionId};
 use super::super::output::{node_ids, table};
 
 /// The maximum number of rows in the table.
-const SHOWN: usize = 50;
+const ROWS_MAX: usize = 50;
 
 /// Formats the table, with the most severe state first.
 pub(super) fn text(all: &[PartitionProblem]) -> String {
@@ -22,7 +22,7 @@ pub(super) fn text(all: &[PartitionProblem]) -> String {
         "REASON",
     ];
     let folded = fold(all);
-    let rows = folded.iter().take(SHOWN).filter_map(|alike| {
+    let rows = folded.iter().take(ROWS_MAX).filter_map(|alike| {
         let first = alike.first()?;
         let leaders: BTreeSet<_> = alike.iter().filter_map(|a| a.known.leader).collect_btree();
         let partitions: Vec<_> = alike.iter().map(|unhealthy| unhealthy.partition).collect();
@@ -40,8 +40,8 @@ pub(super) fn text(all: &[PartitionProblem]) -> String {
         ])
     });
     let mut text = table(&header, &[], rows);
-    if folded.len() > SHOWN {
-        let more: usize = folded[SHOWN..].iter().map(Vec::len).sum();
+    if folded.len() > ROWS_MAX {
+        let more: usize = folded[ROWS_MAX..].iter().map(Vec::len).sum();
         text += &format!("\nand {more} more partitions; --json lists all");
     }
     text
@@ -52,10 +52,9 @@ fn fold(all: &[PartitionProblem]) -> Vec<Vec<&PartitionProblem>> {
     let mut folded: Vec<Vec<&PartitionProblem>> = Vec::new();
     for unhealthy in all {
         // The partitions are sorted by state and topic, so only the last groups can match.
-        let mut near = folded
-            .iter_mut()
-            .rev()
-            .take_while(|alike| alike[0].state == unhealthy.state && alike[0].topic == unhealthy.topic);
+        let mut near = folded.iter_mut().rev().take_while(|alike| {
+            alike[0].state == unhealthy.state && alike[0].topic == unhealthy.topic
+        });
         let alike = near.find(|alike| are_alike(alike[0], unhealthy));
         match alike {
             Some(alike) => alike.push(unhealthy),
@@ -129,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_partitions_of_a_topic_have_in_common_is_one_row() {
+    fn partitions_of_a_topic_with_the_same_problem_share_a_row() {
         let mut all = vec![unhealthy("orders", 0, [1, 2, 3])];
         let turned = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];
         let many = (0..=18).filter(|partition| *partition != 17);

@@ -99,50 +99,50 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
-    let mut looker = Looker {
+    let mut poller = StatusPoller {
         args,
         target,
         client: None,
     };
     if args.get_flag("watch") {
-        return watch(looker).await;
+        return watch(poller).await;
     }
-    let seen = match args.get_one::<Duration>("wait-healthy") {
-        Some(patience) => looker.wait_healthy(*patience).await?,
-        None => looker.look().await?,
+    let report = match args.get_one::<Duration>("wait-healthy") {
+        Some(timeout) => poller.wait_healthy(*timeout).await?,
+        None => poller.poll().await?,
     };
     let mut out = Output::new();
-    seen.print(&mut out, args)?;
+    report.print(&mut out, args)?;
     out.flush()?;
-    match seen.0.health.is_good() {
+    match report.0.health.is_good() {
         true => Ok(()),
         false => Err(Failure::new(
             ExitCode::Failure,
-            format!("not healthy: {}", seen.0.health.problems.join("; ")),
+            format!("not healthy: {}", report.0.health.problems.join("; ")),
         )),
     }
 }
 
 /// Prints the status until SIGINT or SIGTERM, and then exits successfully. A signal never interrupts a status halfway
 /// through printing.
-async fn watch(looker: Looker<'_>) -> Outcome {
+async fn watch(poller: StatusPoller<'_>) -> Outcome {
     let mut interrupt = signals(SignalKind::interrupt())?;
     let mut terminate = signals(SignalKind::terminate())?;
     tokio::select! {
-        failed = show(looker) => failed,
+        failed = show(poller) => failed,
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
     }
 }
 
 /// Prints the status repeatedly. Returns only if the output, the TLS handshake or the login fails.
-async fn show(mut looker: Looker<'_>) -> Outcome {
-    let as_json = looker.args.get_flag("json");
+async fn show(mut poller: StatusPoller<'_>) -> Outcome {
+    let as_json = poller.args.get_flag("json");
     let mut out = Output::new();
     loop {
-        let look = match looker.try_look().await {
-            Err(error @ ClientError::Security { .. }) => return Err(looker.explain(&error)),
-            look => look.map_err(|error| looker.explain(&error)),
+        let poll = match poller.try_poll().await {
+            Err(error @ ClientError::Security { .. }) => return Err(poller.explain(&error)),
+            poll => poll.map_err(|error| poller.explain(&error)),
         };
         let now = rfc3339(Clock::real().wall().as_millis());
         if std::io::stdout().is_terminal() && !as_json {
@@ -150,9 +150,9 @@ async fn show(mut looker: Looker<'_>) -> Outcome {
         }
         if as_json {
             let time = now.as_str();
-            match look {
-                Ok(seen) => out.json(&json::Watched {
-                    status: seen.0.json(),
+            match poll {
+                Ok(report) => out.json(&json::Watched {
+                    status: report.0.json(),
                     time,
                 })?,
                 Err(failure) => {
@@ -164,7 +164,7 @@ async fn show(mut looker: Looker<'_>) -> Outcome {
                 }
             }
         } else {
-            let text = look.map_or_else(|failure| failure.message, |seen| seen.text());
+            let text = poll.map_or_else(|failure| failure.message, |report| report.text());
             out.line(&format!("{now}\n{text}\n"))?;
         }
         out.flush()?;
@@ -173,27 +173,27 @@ async fn show(mut looker: Looker<'_>) -> Outcome {
 }
 
 /// Polls the cluster's status, and reuses its connections between polls.
-struct Looker<'a> {
+struct StatusPoller<'a> {
     args: &'a ArgMatches,
     target: &'a Target,
     client: Option<Client>,
 }
 
-impl Looker<'_> {
-    async fn look(&mut self) -> Result<Seen, Failure> {
-        let seen = self.try_look().await;
-        seen.map_err(|error| self.explain(&error))
+impl StatusPoller<'_> {
+    async fn poll(&mut self) -> Result<StatusReport, Failure> {
+        let report = self.try_poll().await;
+        report.map_err(|error| self.explain(&error))
     }
 
     fn explain(&self, error: &ClientError) -> Failure {
         explain_at(&self.target.addresses, error)
     }
 
-    async fn try_look(&mut self) -> Result<Seen, ClientError> {
+    async fn try_poll(&mut self) -> Result<StatusReport, ClientError> {
         let client = match &self.client {
             Some(client) => client,
             None => {
-                let client = self.target.connect(impatient()).await?;
+                let client = self.target.connect(short_timeouts()).await?;
                 self.client.insert(client)
             }
         };
@@ -209,22 +209,22 @@ impl Looker<'_> {
         if let Some(nodes) = self.args.get_one::<u16>("nodes") {
             health.expect(usize::from(*nodes), &overview);
         }
-        Ok(Seen(Status { overview, health }))
+        Ok(StatusReport(Status { overview, health }))
     }
 
     /// Polls until the cluster is healthy. At the timeout, returns the result of the last completed poll.
-    async fn wait_healthy(&mut self, patience: Duration) -> Result<Seen, Failure> {
-        let deadline = Instant::now() + patience;
+    async fn wait_healthy(&mut self, timeout: Duration) -> Result<StatusReport, Failure> {
+        let deadline = Instant::now() + timeout;
         let mut last = None;
         loop {
-            let look = tokio::time::timeout_at(deadline, self.try_look()).await;
-            match look {
-                Ok(Ok(seen)) if seen.0.health.is_good() => return Ok(seen),
+            let poll = tokio::time::timeout_at(deadline, self.try_poll()).await;
+            match poll {
+                Ok(Ok(report)) if report.0.health.is_good() => return Ok(report),
                 // Waiting does not help with wrong credentials or a missing permission.
                 Ok(Err(error)) if advice::explain(&error).is_some() => {
                     return Err(self.explain(&error));
                 }
-                Ok(seen) => last = Some(seen.map_err(|error| self.explain(&error))),
+                Ok(report) => last = Some(report.map_err(|error| self.explain(&error))),
                 Err(_) => {
                     let late = || {
                         Failure::new(
@@ -241,7 +241,7 @@ impl Looker<'_> {
 }
 
 /// Client options with short timeouts, so that an unreachable node does not delay the status for long.
-fn impatient() -> ClientOptions {
+fn short_timeouts() -> ClientOptions {
     ClientOptions {
         connection: ConnectionOptions {
             connect_timeout: Duration::from_secs(2),
@@ -254,9 +254,9 @@ fn impatient() -> ClientOptions {
 }
 
 /// The state of a cluster and the assessment of its health.
-struct Seen(Status);
+struct StatusReport(Status);
 
-impl Seen {
+impl StatusReport {
     fn print(&self, out: &mut Output, args: &ArgMatches) -> Result<(), Failure> {
         match args.get_flag("json") {
             true => out.json(&self.0.json()),
@@ -271,7 +271,7 @@ impl Seen {
             .health
             .findings
             .iter()
-            .filter(|it| it.severity == Severity::Warning)
+            .filter(|finding| finding.severity == Severity::Warning)
             .count();
         let verdict = match (self.0.health.is_good(), warnings) {
             (true, 0) => "healthy".to_owned(),
@@ -388,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_is_off_only_by_more_than_the_question_took() {
+    fn clock_skew_is_shown_only_if_it_exceeds_the_measurement_error() {
         assert_eq!(clock_text(-3, 3), "none");
         assert_eq!(clock_text(-1200, 3), "-1200 ms");
         assert_eq!(clock_text(40, 3), "+40 ms");

@@ -46,7 +46,7 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let (before, after) = (levels.finalised, levels.possible);
     let dry_run = args.get_flag("dry-run");
     let mut changes = vec![(FEATURE, before, after)];
-    for feature in SUPPORTED.iter().filter(|it| it.name != FEATURE) {
+    for feature in SUPPORTED.iter().filter(|feature| feature.name != FEATURE) {
         let from = client.finalised_level(feature.name).await;
         let to = feature.newest_at(after).unwrap_or(0);
         changes.push((feature.name, from.map_err(operate::explain)?, to));

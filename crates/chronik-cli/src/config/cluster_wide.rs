@@ -198,8 +198,8 @@ async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
         let delivery = client.share_delivery(group, true).await;
         warnings.extend(
             delivery
-                .and_then(|it| it.finding())
-                .map(|it| format!("warning: {}", it.cause)),
+                .and_then(|delivery| delivery.finding())
+                .map(|finding| format!("warning: {}", finding.cause)),
         );
     }
     output::result_with_warnings(args, json, &text, &warnings)
@@ -240,7 +240,7 @@ pub(crate) fn remarks(scope: Scope, changes: &[ConfigChange]) -> Vec<String> {
     });
     let remark = |name: &String| {
         let why = match scope {
-            Scope::Broker if is_nodes_own(name) => Some(
+            Scope::Broker if is_static_node_setting(name) => Some(
                 "this is a static setting; set it in the node's configuration and restart the node"
                     .to_owned(),
             ),
@@ -252,7 +252,7 @@ pub(crate) fn remarks(scope: Scope, changes: &[ConfigChange]) -> Vec<String> {
 }
 
 /// Whether a setting is a static, Chronik-only node setting, which the cluster metadata does not store.
-fn is_nodes_own(name: &str) -> bool {
+fn is_static_node_setting(name: &str) -> bool {
     Setting::by_name(name).is_some() && broker_setting_effect(name).is_none()
 }
 
@@ -270,22 +270,22 @@ mod tests {
             set("num.io.thread"),
             ConfigChange::Delete("background.threads".to_owned()),
         ];
-        let mut told = remarks(Scope::Broker, &brokers);
-        told.extend(remarks(
+        let mut warnings = remarks(Scope::Broker, &brokers);
+        warnings.extend(remarks(
             Scope::Topic,
             &[set("flush.ms"), set("retention.ms")],
         ));
-        told.extend(remarks(Scope::Group, &[set("share.session.timeout.ms")]));
+        warnings.extend(remarks(Scope::Group, &[set("share.session.timeout.ms")]));
         expect_test::expect![[r#"
             num.io.threads: no effect: all work shares one thread pool with a thread per CPU core
             chronik.memory.budget.bytes: no effect: this is a static setting; set it in the node's configuration and restart the node
             num.io.thread: no effect: unknown setting; did you mean num.io.threads?
             flush.ms: no effect: flushing (fsync) is controlled by chronik.durability"#]]
-        .assert_eq(&told.join("\n"));
+        .assert_eq(&warnings.join("\n"));
     }
 
     #[test]
-    fn the_column_of_changes_says_what_does_nothing() {
+    fn the_effect_column_marks_settings_without_effect() {
         let changes = |name: &str, read_only| {
             let entry = ConfigEntry {
                 name: name.to_owned(),

@@ -14,7 +14,7 @@ use chronik_types::words::shell_word;
 use clap::{Arg, ArgMatches, Command};
 
 use super::super::given::kafka::{self, Purpose, Translation};
-use super::super::given::{self, Given, properties};
+use super::super::given::{self, RawSettings, properties};
 use super::super::output::{Output, json_flag, note};
 use super::super::{Failure, Outcome};
 
@@ -74,7 +74,7 @@ struct Imported {
 }
 
 /// `flags` are written to the resulting file. `secret` is not written; it is only used for the validation.
-fn import(text: &str, flags: Given, secret: Given) -> Result<Imported, String> {
+fn import(text: &str, flags: RawSettings, secret: RawSettings) -> Result<Imported, String> {
     let mut remarks = Vec::new();
     let given = properties::parse(text);
     properties::check_pem_values(given.keys())?;
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_a_cluster_of_its_own_only_if_it_was_one_in_kafka() {
+    fn a_node_becomes_a_single_node_cluster_only_if_it_was_one_in_kafka() {
         for quorum in ["voters=2@b:9093", "bootstrap.servers=localhost:9093"] {
             let (toml, _) = imported(&format!("{COMBINED}controller.quorum.{quorum}"));
             assert_eq!(
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn tls_between_kafkas_nodes_becomes_tls_between_these() {
+    fn tls_between_kafka_nodes_becomes_tls_on_the_internal_listener() {
         let secret = ("chronik.cluster.secret.file", "/etc/secret");
         let cluster = format!("{COMBINED}controller.quorum.voters={VOTERS}\n");
         let required = r#""chronik.internal.tls" = "require""#;
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_a_cluster_keeps_comes_with_the_command_that_sets_it() {
+    fn a_dynamic_setting_is_skipped_and_the_command_to_set_it_is_shown() {
         let (toml, remarks) = imported("unclean.leader.election.enable=true\n");
         assert_eq!(toml, "");
         assert_eq!(
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_file_sets_for_the_cluster_only_once_is_told() {
+    fn a_setting_that_only_initialises_the_cluster_wide_value_gets_a_remark() {
         let (toml, remarks) = imported("min.insync.replicas=2\n");
         assert_eq!(toml, "\"min.insync.replicas\" = 2\n");
         assert_eq!(
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_brokers_file_becomes_settings_and_a_line_for_each_that_is_left_out() {
+    fn a_broker_file_is_converted_with_a_remark_for_each_skipped_setting() {
         let (toml, remarks) = imported(include_str!("server.properties"));
         expect![[r#"
             "advertised.listeners" = "PLAINTEXT://kafka-7.example.com:9092"

@@ -14,14 +14,14 @@ pub(super) fn of(config: &NodeConfig) -> String {
         config.data_dir.display()
     );
     for listener in &config.listeners {
-        let told = config.told_of(listener);
+        let advertised = config.advertised_endpoint(listener);
         let secured = match config.protocol_of(&listener.name) {
             SecurityProtocol::Plaintext => String::new(),
             protocol => format!(" ({protocol})"),
         };
-        text += &match told == listener {
+        text += &match advertised == listener {
             true => format!("Client listener: {listener}{secured}.\n"),
-            false => format!("Client listener: {listener}{secured}, advertised as {told}.\n"),
+            false => format!("Client listener: {listener}{secured}, advertised as {advertised}.\n"),
         };
     }
     text += &cluster(config);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_its_own_and_one_of_three_are_told_apart() {
+    fn the_summary_distinguishes_a_single_node_from_a_cluster_member() {
         check(
             &[],
             &expect![[r#"

@@ -72,7 +72,7 @@ pub(super) fn signer(settings: &Settings) -> Result<Arc<Signer>, Failure> {
     let in_name = settings
         .addresses()
         .iter()
-        .find_map(|it| region_of(it).map(str::to_owned));
+        .find_map(|address| region_of(address).map(str::to_owned));
     let region = in_name.or_else(|| identity.region.clone());
     let region = region.ok_or_else(|| {
         usage("an IAM login needs AWS_REGION, because the brokers' names have no region")
@@ -182,7 +182,7 @@ mod tests {
 
     /// The expected signatures come from aws-msk-iam-sasl-signer-python, for the same keys and time.
     #[test]
-    fn the_signature_is_that_of_amazons_signer() {
+    fn the_signature_matches_amazons_signer() {
         for (token, signature) in [
             (
                 None,

@@ -94,16 +94,16 @@ impl RegistrySettings {
             return self.open_named(is_requested.then_some(&target.security));
         }
         let (cluster_id, found) = Box::pin(discovery::find(target)).await?;
-        let is_shared = is_requested || found.iter().all(|one| one.may_receive_login);
+        let is_shared = is_requested || found.iter().all(|registry| registry.may_receive_login);
         let (urls, shared) = (
-            found.iter().map(|one| one.url.as_str()),
+            found.iter().map(|registry| registry.url.as_str()),
             is_shared.then_some(&target.security),
         );
         let access = self.access(&Vec::from_iter(urls).join(","), shared)?;
         // Checks each registry's cluster id, because a changed port mapping can put another cluster's registry at a
         // discovered address.
         let (mut own, mut reason) = (Vec::new(), String::new());
-        for url in found.iter().map(|one| one.url.as_str()) {
+        for url in found.iter().map(|registry| registry.url.as_str()) {
             let registry = access.open(url)?;
             match timeout(discovery::TIMEOUT, registry.kafka_cluster_id()).await {
                 Ok(Ok(id)) if id.is_some() && id == cluster_id => own.push(url),

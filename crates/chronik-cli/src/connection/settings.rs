@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_of_a_registry_is_never_sent_to_another() {
+    fn a_registry_login_is_never_sent_to_another_registry() {
         let own = [
             (REGISTRY_URL, "http://a,http://b"),
             (REGISTRY_USERNAME, "u"),

@@ -50,7 +50,7 @@ fn parse(command: &Command, flag: &Arg, more: &[&str]) -> ArgMatches {
     };
     let values = own
         .into_iter()
-        .chain(possible.iter().map(|it| it.get_name()))
+        .chain(possible.iter().map(|value| value.get_name()))
         .chain(VALUES);
     let forms = values.map(|value| format!("{name}={value}"));
     let mut parsed = [name.clone()].into_iter().chain(forms).filter_map(|form| {
@@ -68,13 +68,16 @@ fn parse(command: &Command, flag: &Arg, more: &[&str]) -> ArgMatches {
 }
 
 #[test]
-fn no_flag_of_any_command_leaves_the_default_or_the_named_profile() {
+fn no_unrelated_flag_overrides_the_cluster_of_the_default_or_named_profile() {
     let root = crate::command("0");
     let mut walked = 0;
     for (words, command) in commands(&root) {
         // This test's own environment must not choose a cluster.
         let command = command.clone().mut_args(|arg| arg.env(None::<&str>));
-        for flag in command.get_arguments().filter(|it| it.get_long().is_some()) {
+        for flag in command
+            .get_arguments()
+            .filter(|arg| arg.get_long().is_some())
+        {
             let is_node_file = words[0] == "cluster" && flag.get_long() == Some("config");
             let choosing = [BOOTSTRAP, COMMAND_CONFIG, "profile"];
             // `profile set` stores its options instead of using them.

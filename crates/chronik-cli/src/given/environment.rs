@@ -14,7 +14,7 @@ use chronik_settings::{
 
 pub(super) use self::image::add_image_stores;
 use super::super::connection;
-use super::{Given, kafka};
+use super::{RawSettings, kafka};
 
 /// The `CHRONIK_*` variables that are not node settings, without their prefix.
 const OTHERS: [&str; 6] = [
@@ -30,7 +30,7 @@ const OTHERS: [&str; 6] = [
 pub(super) fn read(
     variables: impl IntoIterator<Item = (OsString, OsString)>,
     warnings: &mut Vec<String>,
-) -> Result<Given, String> {
+) -> Result<RawSettings, String> {
     let mut variables = image::rewrite(variables.into_iter().collect(), warnings);
     variables.sort();
     let (mut given, mut unused) = (Vec::new(), Vec::new());

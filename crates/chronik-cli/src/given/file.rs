@@ -5,13 +5,13 @@ use std::path::Path;
 use chronik_io::text::decode_config;
 use chronik_settings::Source;
 
-use super::{Given, properties};
+use super::{RawSettings, properties};
 use crate::text_file;
 
 /// The settings of a file, under the names that the file uses.
 #[derive(Default)]
 pub(super) struct ConfigFile {
-    pub(super) given: Given,
+    pub(super) given: RawSettings,
     pub(super) is_properties: bool,
 }
 
@@ -74,7 +74,7 @@ fn is_properties(text: &str) -> bool {
     has_bare_text
 }
 
-fn flatten(prefix: &str, table: &toml::Table, given: &mut Given) -> Result<(), String> {
+fn flatten(prefix: &str, table: &toml::Table, given: &mut RawSettings) -> Result<(), String> {
     for (key, value) in table {
         let name = if prefix.is_empty() {
             key.clone()
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_brokers_file_is_told_from_toml_with_a_mistake() {
+    fn a_properties_file_is_distinguished_from_invalid_toml() {
         assert!(is_properties(include_str!("../config/server.properties")));
         assert!(is_properties("# \"a\"\nlog.dirs=/data\nnum.partitions=3\n"));
         assert!(!is_properties("log.dirs = /data\nbroker.rack = \"a\"\n"));

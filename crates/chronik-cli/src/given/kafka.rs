@@ -10,7 +10,7 @@ use chronik_settings::{
 
 mod internal_security;
 
-use super::Given;
+use super::RawSettings;
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
@@ -43,7 +43,7 @@ pub(crate) enum Purpose {
 
 /// The state of a translation in progress.
 pub(crate) struct Translation<'a> {
-    pub(crate) given: Given,
+    pub(crate) given: RawSettings,
     pub(crate) purpose: Purpose,
     /// Whether the settings of [`Source::File`] were written for Kafka.
     pub(crate) is_properties: bool,
@@ -52,7 +52,7 @@ pub(crate) struct Translation<'a> {
 
 impl Translation<'_> {
     /// Returns the equivalent configuration in Chronik's settings, or the reason why there is no equivalent.
-    pub(crate) fn run(mut self) -> Result<Given, String> {
+    pub(crate) fn run(mut self) -> Result<RawSettings, String> {
         self.aliases()?;
         let lacks_role = |role: &str| {
             let roles = self.text(ROLES).to_ascii_lowercase();

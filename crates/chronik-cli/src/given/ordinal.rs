@@ -4,12 +4,12 @@
 
 use chronik_settings::{Setting, Source};
 
-use super::{Given, kafka};
+use super::{RawSettings, kafka};
 
 const NAME: &str = "chronik.node.id.from.hostname";
 
 /// Adds `node.id`, and `chronik.join` for a node that is not a voter.
-pub(super) fn apply(given: &mut Given, host: &str) -> Result<(), String> {
+pub(super) fn apply(given: &mut RawSettings, host: &str) -> Result<(), String> {
     // An invalid value counts as false here, and is reported later with all other invalid settings.
     let is_true = |text: &str| {
         Setting::by_name(NAME).is_some_and(|row| row.normalize(text).as_deref() == Ok("true"))
@@ -41,7 +41,7 @@ pub(super) fn apply(given: &mut Given, host: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn get<'a>(given: &'a Given, name: &str) -> Option<(&'a str, Source)> {
+fn get<'a>(given: &'a RawSettings, name: &str) -> Option<(&'a str, Source)> {
     let found = given.iter().filter(|(other, ..)| other == name);
     let found = found.max_by_key(|(.., source)| *source);
     found.map(|(_, value, source)| (value.as_str(), *source))
@@ -61,7 +61,7 @@ mod tests {
     fn added(host: &str, settings: &[(&str, &str)]) -> Result<Vec<String>, String> {
         let setting =
             |(name, value): &(&str, &str)| (name.to_string(), value.to_string(), Source::File);
-        let mut given: Given = settings.iter().map(setting).collect();
+        let mut given: RawSettings = settings.iter().map(setting).collect();
         apply(&mut given, host)?;
         let added = given.into_iter().skip(settings.len());
         Ok(added

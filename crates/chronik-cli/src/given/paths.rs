@@ -9,10 +9,13 @@ use std::path::{Path, PathBuf};
 use chronik_settings::{Kind, Setting};
 use chronik_types::CollectBTree;
 
-use super::Given;
+use super::RawSettings;
 
 /// Replaces the effective value of every path setting with its expanded path.
-pub(super) fn expand_all(given: &mut Given, warnings: &mut Vec<String>) -> Result<(), String> {
+pub(super) fn expand_all(
+    given: &mut RawSettings,
+    warnings: &mut Vec<String>,
+) -> Result<(), String> {
     let is_path = |name: &String| Setting::find(name).is_some_and(|row| row.kind == Kind::Path);
     let names = given.iter().map(|(name, ..)| name.clone());
     for setting in names.filter(is_path).collect_btree::<BTreeSet<_>>() {

@@ -101,7 +101,10 @@ fn resolve(path: &Path) -> PathBuf {
 }
 
 fn lifetime(path: &Path, mounts: &[Mount]) -> Lifetime {
-    let Some(directory) = TEMPORARY.into_iter().find(|it| path.starts_with(it)) else {
+    let Some(directory) = TEMPORARY
+        .into_iter()
+        .find(|directory| path.starts_with(directory))
+    else {
         return Lifetime::Permanent;
     };
     // A mount hides the earlier mounts at and below its mount point.

@@ -17,7 +17,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::super::output::{Output, printable, table};
 use super::super::{Failure, Outcome, cluster};
-use super::{ANSWER_MAX, json_flag, missing, name};
+use super::{RESPONSE_TIMEOUT, json_flag, missing, name};
 use crate::json;
 use crate::time::rfc3339;
 use cluster::explain;
@@ -59,7 +59,9 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let positions = client.group_positions(&described).await.map_err(explain)?;
     if described.state == "Dead" && positions.offsets.is_empty() {
         let findings = Box::pin(client.findings(Some(&group))).await.findings;
-        let expired = findings.iter().find(|it| it.is(code::OFFSETS_EXPIRED));
+        let expired = findings
+            .iter()
+            .find(|finding| finding.is(code::OFFSETS_EXPIRED));
         return Err(Failure::new(
             ExitCode::Failure,
             expired.map_or_else(|| missing(&group), Finding::line),
@@ -110,7 +112,7 @@ async fn rows<'a>(
         .iter()
         .map(|row| row.partition_key.clone())
         .collect_btree();
-    let bounds = client.log_bounds(partition_keys, ANSWER_MAX).await;
+    let bounds = client.log_bounds(partition_keys, RESPONSE_TIMEOUT).await;
     lag::set_bounds(&mut rows, &bounds);
     rows
 }
@@ -216,7 +218,7 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
         described.coordinator
     ))?;
     // These findings are omitted, because the lines below already show the same information.
-    let is_shown_below = |it: &Finding| {
+    let is_shown_below = |finding: &Finding| {
         [
             code::NO_MEMBERS,
             code::NO_COMMIT,
@@ -224,13 +226,13 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
             code::RECORDS_DELETED,
         ]
         .iter()
-        .any(|code| it.is(code))
+        .any(|code| finding.is(code))
     };
     for finding in shown
         .insight
         .findings
         .iter()
-        .filter(|it| !is_shown_below(it))
+        .filter(|finding| !is_shown_below(finding))
     {
         let text = if finding.node.is_some() {
             finding.line()
@@ -388,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn the_advice_resets_what_was_committed_beyond_its_end_and_nothing_else() {
+    fn the_advice_resets_only_partitions_committed_beyond_the_end_offset() {
         let described = DescribedGroup {
             group: "billing".to_owned(),
             state: "Empty".to_owned(),

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::super::output::{Output, note, table};
 use super::super::{Outcome, cluster};
-use super::{ANSWER_MAX, json_flag};
+use super::{RESPONSE_TIMEOUT, json_flag};
 
 pub(super) fn command() -> Command {
     Command::new("list")
@@ -62,7 +62,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
 
 /// The total lag of each group.
 async fn lags(client: &Client, groups: &[ListedGroup]) -> Vec<Option<i64>> {
-    let states = client.group_states(groups, ANSWER_MAX).await;
+    let states = client.group_states(groups, RESPONSE_TIMEOUT).await;
     let read: Vec<_> = (groups.iter())
         .map(|group| states.partitions(&group.group))
         .collect();
@@ -71,9 +71,9 @@ async fn lags(client: &Client, groups: &[ListedGroup]) -> Vec<Option<i64>> {
         read.iter()
             .flatten()
             .flatten()
-            .map(|one| one.partition_key.clone()),
+            .map(|row| row.partition_key.clone()),
     );
-    let bounds = client.log_bounds(partition_keys, ANSWER_MAX).await;
+    let bounds = client.log_bounds(partition_keys, RESPONSE_TIMEOUT).await;
     let totals = read.into_iter().map(|partitions| {
         let mut partitions = partitions?;
         lag::set_bounds(&mut partitions, &bounds);

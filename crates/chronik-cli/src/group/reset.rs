@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn which_partitions_and_where_to_must_be_said() {
+    fn both_the_partitions_and_the_target_are_required() {
         let parse = |args: &[&str]| command().try_get_matches_from(args);
         assert!(parse(&["reset-offsets", "g", "--to", "latest"]).is_err());
         assert!(parse(&["reset-offsets", "g", "--topic", "t"]).is_err());

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_external_address_is_the_given_host_or_else_that_of_the_load_balancer() {
+    fn the_external_host_is_the_given_one_or_else_the_load_balancers() {
         let of = |kind: &str, ingress: Value, host| {
             let service = json!({
                 "spec": { "type": kind, "ports": [{ "port": 9094, "nodePort": 31000 }] },

@@ -19,7 +19,7 @@ const NAMED_MAX: usize = 5;
 
 pub(super) fn command() -> Command {
     Command::new("remove-nodes")
-        .about("Remove those of the nodes that are members, one at a time, before a scale-down")
+        .about("Remove the given nodes one at a time before a scale-down, skipping non-members")
         .arg(
             Arg::new("NODE")
                 .required(true)

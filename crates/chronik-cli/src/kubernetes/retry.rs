@@ -25,7 +25,7 @@ pub(super) fn command() -> Command {
                 .num_args(1..)
                 .value_parser(|text: &str| serde_json::from_str::<Vec<String>>(text))
                 .help("The arguments of a command, as a JSON array of strings"),
-            option("wait", "DURATION", "Begin no repetition after this long")
+            option("wait", "DURATION", "Stop retrying after this long")
                 .default_value("10m")
                 .value_parser(duration),
             json_flag(),

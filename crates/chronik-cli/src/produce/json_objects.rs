@@ -36,9 +36,9 @@ impl JsonObjects {
         let count = found.len();
         // Concatenated files have a byte order mark on later lines too.
         let line = line.strip_prefix(BOM).unwrap_or(line);
-        if let Err((place, reason)) = self.scan(number, line, found) {
+        if let Err((location, reason)) = self.scan(number, line, found) {
             found.truncate(count);
-            found.push((place, Err(reason)));
+            found.push((location, Err(reason)));
         }
     }
 
@@ -172,9 +172,9 @@ mod tests {
         found.extend(objects.finish(last));
         let fault = found.iter().position(|(_, piece)| piece.is_err());
         found.truncate(fault.map_or(usize::MAX, |at| at + 1));
-        let shown = found.into_iter().map(|(place, piece)| {
+        let shown = found.into_iter().map(|(location, piece)| {
             let text = piece.map_or_else(|why| why, |text| String::from_utf8(text).unwrap());
-            format!("{place}: {text}")
+            format!("{location}: {text}")
         });
         shown.collect()
     }
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_names_its_line_and_its_cause() {
+    fn an_error_names_its_line_and_its_cause() {
         for (input, fault) in [
             (
                 "{\"value\":1\n{}\n{}",

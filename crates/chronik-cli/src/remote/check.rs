@@ -14,7 +14,7 @@ pub(super) fn command() -> Command {
     let command = Command::new("check")
         .about("Try put, ranged get, list and delete on a store, with this shell's credentials")
         .after_help(
-            "`chronik remote status` shows what the nodes' own requests meet. Example:\n  \
+            "`chronik remote status` shows the results of the nodes' own requests. Example:\n  \
              chronik remote check --url s3://backups/chronik\n\
              Exit codes: 0 all work; 1 one fails, or another error.",
         )

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_local_time_east_of_greenwich_is_refused_with_the_time_that_was_understood() {
+    fn a_future_time_is_refused_and_the_error_shows_how_it_was_parsed() {
         let noon = 1_772_366_400_000;
         let error = parse("at", "2026-03-01 13:30", noon).unwrap_err();
         let understood = "--at is 2026-03-01T13:30:00.000Z (UTC), 90 min in the future. ";

@@ -57,7 +57,7 @@ pub(super) fn command() -> Command {
             flag("settings", "Restore those settings also with named topics, or after an earlier restore").conflicts_with("no-settings"),
             flag("allow-empty", "Restore a partition empty if it was never backed up"),
             flag("ignore-schema-ids", "Restore although the target's registry has other schemas under the backup's ids"),
-            flag("skip-damaged", "Restore everything that missing or corrupt objects leave, and list what is lost"),
+            flag("skip-damaged", "Skip missing or corrupt objects, restore everything else, and list what is lost"),
             flag("quiet", "Do not show progress"),
         ])
         .group(ArgGroup::new("topics").args(["TOPIC", "all"]).required(true));

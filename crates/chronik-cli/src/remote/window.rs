@@ -64,16 +64,16 @@ pub(crate) async fn shorter_window(
     changes: &[ConfigChange],
 ) -> Option<String> {
     let is_of_nodes = matches!(target, ConfigTarget::Broker(_) | ConfigTarget::Cluster);
-    let asked = Duration::from_millis(
+    let requested = Duration::from_millis(
         new_value(client, target, changes)
             .await
             .filter(|_| is_of_nodes)?,
     );
     Some(match client.describe_operations(false).await {
-        Ok(operations) => loss(client, &ShorterWindow::of(&operations, asked)?).await,
+        Ok(operations) => loss(client, &ShorterWindow::of(&operations, requested)?).await,
         Err(_) => format!(
             "with a restore window of {}, the backup deletes everything older for good",
-            span(asked)
+            span(requested)
         ),
     })
 }

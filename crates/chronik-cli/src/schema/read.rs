@@ -102,7 +102,7 @@ async fn subjects(
     if deleted == Deleted::Included {
         for subject in registry.subjects(prefix, deleted).await.map_err(explain)? {
             if live
-                .binary_search_by(|one| one.subject.cmp(&subject))
+                .binary_search_by(|version| version.subject.cmp(&subject))
                 .is_err()
             {
                 let numbers = registry
@@ -117,7 +117,7 @@ async fn subjects(
         }
     }
     rows.extend(live.into_iter().map(|version| (version, false)));
-    rows.sort_by(|(one, _), (other, _)| one.subject.cmp(&other.subject));
+    rows.sort_by(|(version, _), (other, _)| version.subject.cmp(&other.subject));
     Ok(rows)
 }
 

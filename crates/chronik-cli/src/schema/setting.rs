@@ -32,7 +32,11 @@ fn command(name: &'static str, value: &'static str, values: &'static [&'static s
         option("set", value, "The new value")
             .ignore_case(true)
             .value_parser(values.to_vec()),
-        flag("unset", "Remove the own value, so that the default applies").conflicts_with("set"),
+        flag(
+            "unset",
+            "Remove the value that was set, so that the default applies",
+        )
+        .conflicts_with("set"),
     ])
 }
 

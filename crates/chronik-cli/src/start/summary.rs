@@ -87,7 +87,7 @@ impl Summary {
     }
 
     fn text(&self, kafka: &[String], http: Option<&str>, registry: Option<String>) -> String {
-        let fate = match self.is_temporary {
+        let temporary_note = match self.is_temporary {
             true => " (deleted when the node stops)",
             false => "",
         };
@@ -96,7 +96,7 @@ impl Summary {
             .then(|| demo::suggestions(&kafka.join(","), http, registry.as_deref()));
         let registry = registry.map(|url| format!("\n  Schema registry  {url}"));
         let mut lines = vec![format!(
-            "Chronik is ready. Ctrl-C stops it.\n  Kafka  {}\n  HTTP   {}\n  Data   {}{fate}{}",
+            "Chronik is ready. Ctrl-C stops it.\n  Kafka  {}\n  HTTP   {}\n  Data   {}{temporary_note}{}",
             kafka.join(", "),
             http.unwrap_or("disabled"),
             self.data_dir,

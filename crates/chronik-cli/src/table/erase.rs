@@ -22,8 +22,8 @@ use crate::progress::ProgressLine;
 use crate::{Failure, Outcome, cluster, failure, usage};
 
 /// How long the writer may keep failing before the command gives up.
-const OBSTACLE_MAX: Duration = Duration::from_secs(60);
-const ELSEWHERE: &str = "the topic and its backup may still have the records, and a bucket with versioning keeps deleted files";
+const WRITER_FAILURE_MAX: Duration = Duration::from_secs(60);
+const REMAINING_DATA_WARNING: &str = "the topic and its backup may still have the records, and a bucket with versioning keeps deleted files";
 
 pub(super) fn command() -> Command {
     let command = Command::new("erase")
@@ -102,7 +102,7 @@ fn keys(args: &ArgMatches) -> Result<Vec<(Vec<u8>, &String)>, Failure> {
         ));
     }
     keys.sort();
-    keys.dedup_by(|one, other| one.0 == other.0);
+    keys.dedup_by(|key, other| key.0 == other.0);
     Ok(keys)
 }
 
@@ -152,7 +152,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             .filter(|(_, rows)| **rows == 0)
             .map(|((_, text), _)| *text)
             .collect();
-        let mut warnings = vec![format!("warning: {ELSEWHERE}")];
+        let mut warnings = vec![format!("warning: {REMAINING_DATA_WARNING}")];
         if !unmatched.is_empty() {
             warnings.push(format!(
                 "warning: no row has the key {}",
@@ -204,7 +204,7 @@ async fn follow(
         .erase_table_rows(request)
         .await
         .map_err(cluster::explain)?;
-    let mut worked = clock.now();
+    let mut last_progress = clock.now();
     loop {
         tokio::time::sleep(POLL).await;
         let next = client
@@ -245,7 +245,7 @@ async fn follow(
                 );
                 return Ok(found);
             }
-            Some(cause) if clock.now().since(worked) > OBSTACLE_MAX => {
+            Some(cause) if clock.now().since(last_progress) > WRITER_FAILURE_MAX => {
                 return Err(failure(format!(
                     "not finished: {}. The writer keeps trying until it restarts; run the command again",
                     printable(cause)
@@ -253,7 +253,7 @@ async fn follow(
             }
             Some(cause) => line.show(&format!("waiting: {}", printable(cause))),
             None => {
-                worked = clock.now();
+                last_progress = clock.now();
                 line.show(&match next.erasures_ahead {
                     0 if next.checked_files == 0 => "checking the table's files".to_owned(),
                     0 => format!("files checked: {}", next.checked_files),

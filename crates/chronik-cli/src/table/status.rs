@@ -133,7 +133,13 @@ fn text(status: &TablesStatus, nodes: usize) -> String {
         return printable(&lines[0]).into_owned();
     }
     let is_waiting = |table: &&TableStatus| table.state == TableState::Waiting;
-    let waiting = some_of(status.tables.iter().filter(is_waiting).map(|it| &it.topic));
+    let waiting = some_of(
+        status
+            .tables
+            .iter()
+            .filter(is_waiting)
+            .map(|table| &table.topic),
+    );
     let silent = some_of(&status.silent_nodes);
     let notes = [
         (nodes > 1 && url.is_some_and(|url| url.starts_with("file:")))
@@ -149,8 +155,18 @@ fn text(status: &TablesStatus, nodes: usize) -> String {
             .flatten()
             .map(|note| format!("note: {note}")),
     );
-    lines.extend(status.problems.iter().map(|it| format!("problem: {it}")));
-    lines.extend(status.warnings.iter().map(|it| format!("warning: {it}")));
+    lines.extend(
+        status
+            .problems
+            .iter()
+            .map(|problem| format!("problem: {problem}")),
+    );
+    lines.extend(
+        status
+            .warnings
+            .iter()
+            .map(|warning| format!("warning: {warning}")),
+    );
     for table in &status.tables {
         let seconds = table
             .second_columns

@@ -22,7 +22,7 @@ use cluster::explain;
 const DURABILITY: &str = "chronik.durability";
 
 /// A topic with all the details that the command prints.
-struct Described {
+struct TopicDescription {
     name: String,
     topic: Topic,
     earliest: BTreeMap<PartitionId, Offset>,
@@ -45,7 +45,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         names = ours.map(|(name, _)| name).collect();
     }
     let clients = Box::pin(client.client_list(Some(&names))).await;
-    let clients_of = |topic: &Described| {
+    let clients_of = |topic: &TopicDescription| {
         clients
             .watched_ms
             .map(|_| crate::client::of_topic(&clients, &topic.name))
@@ -66,8 +66,8 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
             .collect();
         out.json(&topics)?;
     } else {
-        for (place, topic) in described.iter().enumerate() {
-            if place > 0 {
+        for (index, topic) in described.iter().enumerate() {
+            if index > 0 {
                 out.line("")?;
             }
             out.line(&topic.text())?;
@@ -79,7 +79,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     out.flush()
 }
 
-async fn describe(client: &Client, name: String) -> Result<Described, Failure> {
+async fn describe(client: &Client, name: String) -> Result<TopicDescription, Failure> {
     let topic = match client.topic(&name, IfMissing::Fail).await {
         Ok(topic) => topic,
         Err(error) => return Err(cluster::explain_existing(client, &error).await),
@@ -90,7 +90,7 @@ async fn describe(client: &Client, name: String) -> Result<Described, Failure> {
         .filter(|(_, partition)| partition.leader.is_some())
         .map(|(id, _)| *id)
         .collect();
-    Ok(Described {
+    Ok(TopicDescription {
         earliest: offsets(client, &name, &led, OffsetSpec::Earliest).await?,
         latest: offsets(client, &name, &led, OffsetSpec::Latest).await?,
         storage: client.partition_storage(&name).await,
@@ -112,8 +112,8 @@ async fn offsets(
     partitions: &[PartitionId],
     spec: OffsetSpec,
 ) -> Result<BTreeMap<PartitionId, Offset>, Failure> {
-    let asked: Vec<_> = partitions.iter().map(|id| (*id, spec)).collect();
-    let found = match client.list_offsets(topic, &asked).await {
+    let requested: Vec<_> = partitions.iter().map(|id| (*id, spec)).collect();
+    let found = match client.list_offsets(topic, &requested).await {
         // The log start offset of a tiered partition is in its store, which the leader may be unable to reach.
         Err(error)
             if spec == OffsetSpec::Earliest
@@ -122,11 +122,11 @@ async fn offsets(
             crate::output::note(&format!(
                 "some start offsets are unknown ({error}); see `chronik cluster status`"
             ));
-            let places = partitions.iter().map(|id| (topic.to_owned(), *id));
-            let bounds = client.log_bounds(places.collect_btree(), Duration::from_secs(1));
+            let keys = partitions.iter().map(|id| (topic.to_owned(), *id));
+            let bounds = client.log_bounds(keys.collect_btree(), Duration::from_secs(1));
             let bounds = bounds.await.into_iter();
             return Ok(bounds
-                .filter_map(|((_, id), it)| Some((id, it.start?)))
+                .filter_map(|((_, id), bounds)| Some((id, bounds.start?)))
                 .collect_btree());
         }
         found => found.map_err(explain)?,
@@ -146,7 +146,7 @@ fn numbers(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.get()).collect()
 }
 
-impl Described {
+impl TopicDescription {
     fn text(&self) -> String {
         let id = self
             .topic
@@ -168,7 +168,7 @@ impl Described {
         ];
         let mut storage = self.storage.values();
         let is_compacted = storage.clone().any(|log| log.compaction.is_some());
-        let is_deleted_from = storage.any(|log| log.next_deletion.is_some());
+        let has_next_deletion = storage.any(|log| log.next_deletion.is_some());
         let is_tiered = self.storage.values().any(|log| log.remote_size.is_some());
         let mut right = vec![0, 1, 4, 5, 6];
         if is_tiered {
@@ -178,7 +178,7 @@ impl Described {
         if is_compacted {
             header.extend(["DIRTY", "LAST COMPACTION"]);
         }
-        if is_deleted_from {
+        if has_next_deletion {
             header.push("NEXT DELETION");
         }
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
@@ -204,7 +204,7 @@ impl Described {
                 row.push(or_dash(compaction.map(dirty)));
                 row.push(or_dash(compaction.map(compacted)));
             }
-            if is_deleted_from {
+            if has_next_deletion {
                 let next = storage.and_then(|log| log.next_deletion.as_ref());
                 row.push(or_dash(next.map(deleted_next)));
             }
@@ -333,7 +333,7 @@ mod tests {
 
     use super::*;
 
-    fn described() -> Described {
+    fn described() -> TopicDescription {
         let partition = |leader| Partition {
             leader,
             leader_epoch: None,
@@ -349,7 +349,7 @@ mod tests {
             size: 123_456,
             ..PartitionStorage::default()
         };
-        Described {
+        TopicDescription {
             name: "orders".into(),
             topic: Topic {
                 id: None,
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_nodes_file_gives_a_topic_is_shown() {
+    fn a_setting_from_the_nodes_configuration_file_is_shown() {
         let entry = |name: &str, source| ConfigEntry {
             name: name.to_owned(),
             value: Some("60000".to_owned()),
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn what_compaction_did_and_what_retention_will_take_has_columns() {
+    fn compaction_state_and_the_next_deletion_have_columns() {
         let mut topic = described();
         let storage = topic.storage.get_mut(&PartitionId::new(0)).unwrap();
         storage.compaction = Some(CompactionState {
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_says_how_far_it_is_and_a_damaged_log_what_is_wrong() {
+    fn compaction_progress_and_the_cause_of_an_uncleanable_log_are_shown() {
         let mut topic = described();
         let idle = CompactionState {
             upto: Offset::ZERO,
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_get_null_for_what_is_not_known() {
+    fn unknown_values_are_null_in_json() {
         let json = described().json();
         assert_eq!(json["partitions"][1]["leader"], serde_json::Value::Null);
         assert_eq!(json["partitions"][0]["end_offset"], 1205);

@@ -120,7 +120,7 @@ fn to_json(node: NodeId, range: &DamagedRange) -> Value {
     let doubtful = range
         .doubtful_transactions
         .iter()
-        .map(|one| json!({ "first_offset": one.first_offset, "last_offset": one.last_offset }));
+        .map(|transaction| json!({ "first_offset": transaction.first_offset, "last_offset": transaction.last_offset }));
     json!({
         "node": node.get(),
         "topic": &*range.topic,
@@ -193,7 +193,7 @@ fn describe(node: NodeId, range: &DamagedRange, now: &str) -> String {
         ));
     }
     lines.extend(consequence(range).map(str::to_owned));
-    lines.extend(range.doubtful_transactions.iter().map(|one| format!("the outcome of the transaction at offsets {} to {} is lost, so dropping the range aborts it", one.first_offset, one.last_offset)));
+    lines.extend(range.doubtful_transactions.iter().map(|transaction| format!("the outcome of the transaction at offsets {} to {} is lost, so dropping the range aborts it", transaction.first_offset, transaction.last_offset)));
     lines.push(match range.backed_up_offsets {
         ..0 => "the backup's store has nothing of this partition, or does not respond; check that chronik.remote.url is the right store and is mounted".to_owned(),
         0 => "no backup has them".to_owned(),

@@ -90,7 +90,7 @@ async fn a_call_is_repeated_after_retriable_codes_and_lost_connections() {
     let not_leader = Fault::Code(ErrorCode::NotLeaderOrFollower);
     fake.fail(
         ApiKey::ListOffsets,
-        [not_leader, Fault::Lost, Fault::AnswerLost],
+        [not_leader, Fault::Lost, Fault::ResponseLost],
     );
     let asked = [(PartitionId::new(0), OffsetSpec::Latest)];
     let found = client.list_offsets("t", &asked).await.unwrap();

@@ -41,7 +41,7 @@ impl Cursor {
     }
 
     /// Whether the partition is ready for another fetch.
-    pub(super) fn is_hungry(&self) -> bool {
+    pub(super) fn needs_fetch(&self) -> bool {
         !self.in_flight && self.buffered == 0 && !self.is_done()
     }
 

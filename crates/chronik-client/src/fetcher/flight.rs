@@ -24,27 +24,27 @@ use crate::client::Leader;
 /// The last version of Fetch that identifies topics by name.
 const LAST_WITH_NAMES: i16 = 12;
 
-type Answer = Result<FetchResponse, ClientError>;
+type FetchResult = Result<FetchResponse, ClientError>;
 
-pub(super) struct Flight {
+pub(super) struct InFlightFetch {
     addr: String,
     /// The requested partitions, with the topic ids by which the response may identify them.
     pub(super) keys: Vec<(Key, Option<TopicId>)>,
-    answer: Pin<Box<dyn Future<Output = Answer> + Send>>,
+    response: Pin<Box<dyn Future<Output = FetchResult> + Send>>,
 }
 
-impl fmt::Debug for Flight {
+impl fmt::Debug for InFlightFetch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Flight({}, {:?})", self.addr, self.keys)
     }
 }
 
 /// Waits for the first of these fetches to complete. Dropping the future loses no response.
-pub(super) async fn first(flights: &mut [Flight]) -> (usize, Answer) {
+pub(super) async fn first(flights: &mut [InFlightFetch]) -> (usize, FetchResult) {
     poll_fn(|cx| {
         for (index, flight) in flights.iter_mut().enumerate() {
-            if let Poll::Ready(answer) = flight.answer.as_mut().poll(cx) {
-                return Poll::Ready((index, answer));
+            if let Poll::Ready(response) = flight.response.as_mut().poll(cx) {
+                return Poll::Ready((index, response));
             }
         }
         Poll::Pending
@@ -54,11 +54,14 @@ pub(super) async fn first(flights: &mut [Flight]) -> (usize, Answer) {
 
 impl Fetcher {
     /// Sends a fetch to every node that leads a partition in need of data and has no fetch in flight.
-    pub(super) fn launch(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
+    pub(super) fn send_fetches(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
             let mut nodes: BTreeMap<String, Vec<(Key, Leader)>> = BTreeMap::new();
-            let hungry = self.cursors.iter().filter(|(_, cursor)| cursor.is_hungry());
-            for (key, _) in hungry {
+            let needing_fetch = self
+                .cursors
+                .iter()
+                .filter(|(_, cursor)| cursor.needs_fetch());
+            for (key, _) in needing_fetch {
                 let leader = match self.client.leader(&key.0, key.1).await {
                     Ok(leader) => leader,
                     // The other partitions are read meanwhile.
@@ -67,11 +70,11 @@ impl Fetcher {
                 };
                 let busy = self.flights.iter().any(|flight| flight.addr == leader.addr);
                 if !busy {
-                    let asked = nodes.entry(leader.addr.clone()).or_default();
-                    asked.push((key.clone(), leader));
+                    let requested = nodes.entry(leader.addr.clone()).or_default();
+                    requested.push((key.clone(), leader));
                 }
             }
-            for (addr, asked) in nodes {
+            for (addr, requested) in nodes {
                 let connection = match self.pool.get(&addr).await {
                     Ok(connection) => connection,
                     Err(error @ ClientError::Security { .. }) => return Err(error),
@@ -79,7 +82,7 @@ impl Fetcher {
                     // would remain the cached leader for as long as the other fetches succeed.
                     Err(_) if !self.flights.is_empty() => {
                         let topics: BTreeSet<_> =
-                            asked.iter().map(|(key, _)| &key.0).collect_btree();
+                            requested.iter().map(|(key, _)| &key.0).collect_btree();
                         for topic in topics {
                             self.client.mark_metadata_stale(topic);
                         }
@@ -87,16 +90,18 @@ impl Fetcher {
                     }
                     Err(error) => return Err(error),
                 };
-                let names_only = asked.iter().any(|(_, leader)| leader.topic_id.is_none());
+                let names_only = requested
+                    .iter()
+                    .any(|(_, leader)| leader.topic_id.is_none());
                 let max = if names_only {
                     LAST_WITH_NAMES
                 } else {
                     i16::MAX
                 };
                 let version = connection.pick_at_most(ApiKey::Fetch, max)?;
-                let request = self.request(&asked);
-                let answer = Box::pin(connection.send(&request, version));
-                let keys: Vec<_> = asked
+                let request = self.request(&requested);
+                let response = Box::pin(connection.send(&request, version));
+                let keys: Vec<_> = requested
                     .into_iter()
                     .map(|(key, leader)| (key, leader.topic_id))
                     .collect();
@@ -105,7 +110,11 @@ impl Fetcher {
                         cursor.in_flight = true;
                     }
                 }
-                self.flights.push(Flight { addr, keys, answer });
+                self.flights.push(InFlightFetch {
+                    addr,
+                    keys,
+                    response,
+                });
             }
             if self.flights.is_empty() {
                 // Not expected: every unfinished partition either had a fetch in flight, or was included in one above.
@@ -118,9 +127,9 @@ impl Fetcher {
         })
     }
 
-    fn request(&self, asked: &[(Key, Leader)]) -> FetchRequest {
+    fn request(&self, requested: &[(Key, Leader)]) -> FetchRequest {
         let mut topics: Vec<FetchTopic> = Vec::new();
-        for ((topic, partition), leader) in asked {
+        for ((topic, partition), leader) in requested {
             let entry = FetchPartition {
                 partition: partition.get(),
                 current_leader_epoch: leader.epoch.map_or(-1, LeaderEpoch::get),
@@ -149,27 +158,27 @@ impl Fetcher {
     }
 
     /// Handles a fetch response: queues its batches, and returns the first error.
-    pub(super) fn land(
+    pub(super) fn handle_response(
         &mut self,
         keys: Vec<(Key, Option<TopicId>)>,
-        answer: Answer,
+        response: FetchResult,
     ) -> Result<(), ClientError> {
         for (key, _) in &keys {
             if let Some(cursor) = self.cursors.get_mut(key) {
                 cursor.in_flight = false;
             }
         }
-        let answer = answer?;
-        ClientError::check(ApiKey::Fetch, "", answer.error_code, None)?;
+        let response = response?;
+        ClientError::check(ApiKey::Fetch, "", response.error_code, None)?;
         let mut outcome = Ok(());
-        for topic in answer.responses {
+        for topic in response.responses {
             for data in topic.partitions {
-                let asked = keys.iter().find(|((name, partition), id)| {
+                let requested = keys.iter().find(|((name, partition), id)| {
                     let named = topic.topic == **name;
                     let identified = id.is_some_and(|id| id.get() == topic.topic_id);
                     partition.get() == data.partition_index && (named || identified)
                 });
-                if let Some((key, _)) = asked {
+                if let Some((key, _)) = requested {
                     let received = self.receive(key, data);
                     outcome = outcome.and(received);
                 }

@@ -32,7 +32,7 @@ fn batch(offset: i64, codec: Codec, values: std::ops::Range<i64>) -> Bytes {
 }
 
 /// Starts a fake whose partitions each have 100 records in batches of 10. Each record's value is its offset.
-async fn hundred(partitions: usize) -> Fake {
+async fn fake_with_100_records(partitions: usize) -> Fake {
     let fake = Fake::start(&[("t", partitions)]).await;
     for (index, log) in fake
         .lock()
@@ -74,7 +74,7 @@ async fn read(fake: &Fake, ranges: &[PartitionRange]) -> Vec<(i32, i64)> {
 
 #[tokio::test]
 async fn everything_is_read_once_and_in_order_from_the_start_to_the_high_watermark() {
-    let fake = hundred(6).await;
+    let fake = fake_with_100_records(6).await;
     let ranges: Vec<_> = (0..6)
         .map(|partition| range(partition, Start::Earliest, Stop::HighWatermark))
         .collect();
@@ -90,8 +90,8 @@ async fn everything_is_read_once_and_in_order_from_the_start_to_the_high_waterma
 }
 
 #[tokio::test]
-async fn start_and_stop_cut_batches_in_two() {
-    let fake = hundred(1).await;
+async fn start_and_stop_may_fall_inside_a_batch() {
+    let fake = fake_with_100_records(1).await;
     let at = |offset| Offset::new(offset);
     let time = |millis| Timestamp::from_millis(millis);
     for (start, stop, expected) in [
@@ -111,7 +111,7 @@ async fn start_and_stop_cut_batches_in_two() {
 
 #[tokio::test]
 async fn reading_goes_on_through_lost_connections_and_moved_leaders() {
-    let fake = hundred(2).await;
+    let fake = fake_with_100_records(2).await;
     let moved = Fault::Code(ErrorCode::NotLeaderOrFollower);
     fake.fail(ApiKey::Fetch, [moved, Fault::Lost, Fault::Nothing, moved]);
     let both = [
@@ -123,7 +123,7 @@ async fn reading_goes_on_through_lost_connections_and_moved_leaders() {
 
 #[tokio::test]
 async fn a_stopped_leader_is_replaced_while_fetches_from_other_brokers_succeed() {
-    let fake = hundred(2).await;
+    let fake = fake_with_100_records(2).await;
     let listener = chronik_io::net::bind("127.0.0.1:0").await.unwrap();
     fake.lock().stopped_leader = Some((1, listener.local_addr().unwrap().port()));
     drop(listener);
@@ -140,7 +140,7 @@ async fn a_stopped_leader_is_replaced_while_fetches_from_other_brokers_succeed()
 }
 
 #[tokio::test]
-async fn a_read_that_is_given_up_while_it_waits_loses_nothing() {
+async fn cancelling_a_waiting_read_loses_no_record() {
     let fake = Fake::start(&[("t", 1)]).await;
     let options = FetcherOptions::default();
     let follow = [range(0, Start::Latest, Stop::Never)];
@@ -164,7 +164,7 @@ async fn a_read_that_is_given_up_while_it_waits_loses_nothing() {
 }
 
 #[tokio::test]
-async fn holes_that_compaction_left_and_markers_are_passed_over() {
+async fn compaction_gaps_and_markers_are_skipped() {
     let fake = Fake::start(&[("t", 1)]).await;
     let mut marker = BatchBuilder::new(Codec::None).control().base_offset(7);
     marker.push(0, None, None, &[]).unwrap();
@@ -179,8 +179,8 @@ async fn holes_that_compaction_left_and_markers_are_passed_over() {
 }
 
 #[tokio::test]
-async fn a_damaged_batch_is_an_error_after_everything_before_it() {
-    let fake = hundred(1).await;
+async fn a_corrupt_batch_fails_after_all_earlier_records_are_returned() {
+    let fake = fake_with_100_records(1).await;
     {
         let mut state = fake.lock();
         let damaged = &mut state.logs.get_mut("t").unwrap()[0][5];
@@ -207,7 +207,7 @@ async fn a_damaged_batch_is_an_error_after_everything_before_it() {
 }
 
 #[tokio::test]
-async fn a_batch_that_opens_to_more_than_allowed_is_refused() {
+async fn a_batch_that_decompresses_beyond_the_limit_is_rejected() {
     let fake = Fake::start(&[("t", 1)]).await;
     let mut bomb = BatchBuilder::new(Codec::Gzip);
     bomb.push(0, None, Some(&vec![0; 1 << 20]), &[]).unwrap();
@@ -228,8 +228,8 @@ async fn a_batch_that_opens_to_more_than_allowed_is_refused() {
 }
 
 #[tokio::test]
-async fn an_offset_outside_of_the_log_is_told_and_not_tried_again() {
-    let fake = hundred(1).await;
+async fn an_offset_out_of_range_is_reported_and_not_retried() {
+    let fake = fake_with_100_records(1).await;
     let outside = [range(0, Start::Offset(Offset::new(101)), Stop::Never)];
     let options = FetcherOptions::default();
     let mut fetcher = Fetcher::open(client(&fake).await, &outside, options)
@@ -243,8 +243,8 @@ async fn an_offset_outside_of_the_log_is_told_and_not_tried_again() {
 }
 
 #[tokio::test]
-async fn a_start_beyond_the_end_is_told_even_if_nothing_would_be_read() {
-    let fake = hundred(1).await;
+async fn a_start_beyond_the_end_fails_even_if_nothing_would_be_read() {
+    let fake = fake_with_100_records(1).await;
     let beyond = [range(
         0,
         Start::Offset(Offset::new(101)),

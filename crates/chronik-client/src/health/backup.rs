@@ -70,8 +70,11 @@ pub(super) fn backup_problems(operations: &Operations) -> Vec<String> {
     let windows =
         (operations.nodes.iter()).filter_map(|(id, node)| Some((node.backup.as_ref()?.window, id)));
     let length = |(window, _): &(Option<Duration>, _)| window.unwrap_or(Duration::MAX);
-    let longest = windows.clone().map(|it| length(&it)).max();
-    if let Some((Some(window), id)) = windows.min_by_key(length).filter(|it| it.0 < longest) {
+    let longest = windows.clone().map(|entry| length(&entry)).max();
+    if let Some((Some(window), id)) = windows
+        .min_by_key(length)
+        .filter(|shortest| shortest.0 < longest)
+    {
         problems.push(format!(
             "node {id} deletes from the backup after {}, sooner than other nodes: set chronik.remote.restore.window.ms with `chronik config set --cluster`",
             span(window)

@@ -203,7 +203,7 @@ impl<'a> NodeReport<'a> {
 pub struct ShorterWindow<'a> {
     /// The backup state of the node that currently has the shortest window.
     pub backup: &'a NodeBackup,
-    asked: Duration,
+    requested: Duration,
     effective: Duration,
 }
 
@@ -212,14 +212,14 @@ impl<'a> ShorterWindow<'a> {
     pub const SETTING: &'static str = "chronik.remote.restore.window.ms";
 
     /// Returns `None` if there is no backup, or if the window does not become shorter.
-    pub fn of(operations: &'a Operations, asked: Duration) -> Option<Self> {
+    pub fn of(operations: &'a Operations, requested: Duration) -> Option<Self> {
         let window = |backup: &NodeBackup| backup.window.unwrap_or(Duration::MAX);
         let backups = operations.nodes.values().flat_map(|node| &node.backup);
         let backup = backups.min_by_key(|backup| window(backup))?;
-        let effective = asked.max(2 * backup.interval);
+        let effective = requested.max(2 * backup.interval);
         (effective < window(backup)).then_some(Self {
             backup,
-            asked,
+            requested,
             effective,
         })
     }
@@ -236,10 +236,10 @@ impl<'a> ShorterWindow<'a> {
         let before = (self.backup.window).map_or_else(|| "unlimited".to_owned(), span);
         let after = span(self.effective);
         let mut text = format!("the restore window shrinks from {before} to {after}");
-        if self.asked < self.effective {
+        if self.requested < self.effective {
             text += &format!(
                 " (the value is in milliseconds, and {} is less than two upload intervals)",
-                span(self.asked)
+                span(self.requested)
             );
         }
         text += &format!(

@@ -25,11 +25,11 @@ pub(super) fn add_to(health: &mut Health, overview: &Overview) {
                 // A full disk is reported separately.
                 _ if name == "disk_space" && node.is_full() => {}
                 _ if name == "rebuild_space" => {
-                    let (needed, room) = (budget.used.div_ceil(1 << 20), budget.limit >> 20);
+                    let (needed, available) = (budget.used.div_ceil(1 << 20), budget.limit >> 20);
                     add(
                         Severity::Problem,
                         format!(
-                            "node {id} cannot rebuild a replica beside its old log: it needs {needed} MiB more and can use {room} MiB; {remedy}"
+                            "node {id} cannot rebuild a replica beside its old log: it needs {needed} MiB more and can use {available} MiB; {remedy}"
                         ),
                     );
                 }

@@ -11,7 +11,7 @@ pub(super) fn add_to(health: &mut Health, overview: &Overview) {
     for report in overview
         .nodes
         .values()
-        .flat_map(|it| &it.dead_letter_faults)
+        .flat_map(|node| &node.dead_letter_faults)
     {
         let sum = groups
             .entry(&report.group)

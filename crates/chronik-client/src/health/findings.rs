@@ -35,10 +35,9 @@ impl Health {
     /// Adds the findings that the nodes reported, and gives every finding the start time that the nodes have recorded
     /// for it.
     pub(super) fn add_reported(&mut self, reported: &Reported) {
-        for alike in reported
-            .findings
-            .chunk_by(|one, other| (&one.code, one.severity) == (&other.code, other.severity))
-        {
+        for alike in reported.findings.chunk_by(|finding, other| {
+            (&finding.code, finding.severity) == (&other.code, other.severity)
+        }) {
             let lines = self.lines(alike[0].severity);
             lines.extend(alike.iter().take(LINES_MAX).map(Finding::line));
             lines.extend((alike.len() > LINES_MAX).then(|| {

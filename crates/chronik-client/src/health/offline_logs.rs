@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use chronik_types::NodeId;
 use chronik_types::words::some_of;
 
-use super::{Ailing, Overview, State};
+use super::{Overview, PartitionProblem, State};
 
 /// Returns `None` unless a log that cannot be opened keeps a partition offline.
-pub(super) fn next_step(partitions: &[Ailing], overview: &Overview) -> Option<String> {
+pub(super) fn next_step(partitions: &[PartitionProblem], overview: &Overview) -> Option<String> {
     let is_running = |id: &NodeId| {
         let registered = overview
             .nodes
@@ -19,24 +19,24 @@ pub(super) fn next_step(partitions: &[Ailing], overview: &Overview) -> Option<St
     let mut names = Vec::new();
     let mut corrupt = BTreeSet::new();
     let mut down = BTreeSet::new();
-    for ailing in partitions
+    for unhealthy in partitions
         .iter()
-        .filter(|ailing| ailing.state == State::Offline && overview.quorum.is_ok())
+        .filter(|unhealthy| unhealthy.state == State::Offline && overview.quorum.is_ok())
     {
         let has_offline_log = |id: &NodeId| {
-            is_running(id) && overview.nodes[id].is_offline(&ailing.topic, ailing.partition)
+            is_running(id) && overview.nodes[id].is_offline(&unhealthy.topic, unhealthy.partition)
         };
-        let replicas = &ailing.known.replicas;
+        let replicas = &unhealthy.known.replicas;
         let is_about_to_lead = |id: &NodeId| {
-            ailing.known.leader.is_none()
-                && ailing.known.elr.contains(id)
+            unhealthy.known.leader.is_none()
+                && unhealthy.known.elr.contains(id)
                 && is_running(id)
                 && !has_offline_log(id)
         };
         if !replicas.iter().any(has_offline_log) || replicas.iter().any(is_about_to_lead) {
             continue;
         }
-        names.push(format!("{}-{}", ailing.topic, ailing.partition));
+        names.push(format!("{}-{}", unhealthy.topic, unhealthy.partition));
         corrupt.extend(replicas.iter().copied().filter(has_offline_log));
         down.extend(replicas.iter().copied().filter(|id| !is_running(id)));
     }

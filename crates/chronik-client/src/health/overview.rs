@@ -18,9 +18,9 @@ use crate::{
 };
 
 /// How long a node may take to report its own state.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for describing the quorum through another node, after the first attempt has failed.
-const QUORUM_MAX: Duration = Duration::from_millis(1500);
+const QUORUM_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The nodes' reports about a cluster.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub struct Overview {
     pub nodes: BTreeMap<NodeId, Node>,
     pub topics: BTreeMap<String, ReplicatedTopic>,
     /// The bootstrap addresses at which a node of another cluster responds, each with that cluster's id.
-    pub strangers: BTreeMap<String, String>,
+    pub foreign_addresses: BTreeMap<String, String>,
     /// The cluster's operations, or `None` if no responding node runs a release that can describe them.
     pub operations: Option<Operations>,
     /// The open transactions of the partitions that could be checked.
@@ -53,7 +53,7 @@ pub struct Node {
     /// Why the node is not ready, if it was reached and did not confirm its readiness.
     pub not_ready: Option<String>,
     /// The node's cluster id, if the node belongs to another cluster.
-    pub elsewhere: Option<String>,
+    pub foreign_cluster_id: Option<String>,
     pub disk: Option<NodeDisk>,
     /// The partitions whose logs are offline on this node.
     pub offline: Partitions,
@@ -62,7 +62,7 @@ pub struct Node {
 }
 
 /// Turns an error into the text for a user.
-type Words = fn(&ClientError) -> String;
+type ErrorFormatter = fn(&ClientError) -> String;
 
 /// Partitions by topic.
 type Partitions = BTreeMap<String, Vec<PartitionId>>;
@@ -71,8 +71,8 @@ impl Overview {
     /// Queries the cluster. `bootstrap` has the addresses that the user gave for reaching it.
     pub async fn take(
         client: &Client,
-        named: &[String],
-        words: Words,
+        bootstrap: &[String],
+        format_error: ErrorFormatter,
     ) -> Result<Self, ClientError> {
         let quorum = match client.describe_quorum().await {
             // This error is returned, because the cluster would otherwise appear to have no controller.
@@ -96,9 +96,9 @@ impl Overview {
             None => (registered, client.describe_replicas(None).await?),
         };
         let known = registered.values().map(|node| node.addr.clone()).collect();
-        let (mut nodes, strangers, transactions, tables) = tokio::join!(
-            ask_all(client, registered, &topics, words),
-            strangers(client, named, known),
+        let (mut nodes, foreign_addresses, transactions, tables) = tokio::join!(
+            query_nodes(client, registered, &topics, format_error),
+            foreign_addresses(client, bootstrap, known),
             open_transactions(client, &topics),
             client.tables(None, false)
         );
@@ -110,12 +110,19 @@ impl Overview {
         addresses.sort_by_key(|addr| Some(*addr) != leader.as_ref());
         // The advertised addresses may be unreachable from here.
         if nodes.values().all(Node::is_silent) {
-            addresses.extend(named.iter().filter(|addr| !strangers.contains_key(*addr)));
+            addresses.extend(
+                bootstrap
+                    .iter()
+                    .filter(|addr| !foreign_addresses.contains_key(*addr)),
+            );
         }
         let operations = operations(client, &addresses).await;
         let responding = nodes.iter().filter(|(_, node)| {
             matches!(node.image, Some(Ok(_)))
-                && node.registered.as_ref().is_some_and(|it| !it.fenced)
+                && node
+                    .registered
+                    .as_ref()
+                    .is_some_and(|registered| !registered.fenced)
         });
         let responding = responding.map(|(id, _)| *id).collect();
         let reported = Box::pin(client.findings_of(responding, None)).await;
@@ -129,10 +136,10 @@ impl Overview {
         }
         Ok(Self {
             cluster_id: client.cluster().id.clone().unwrap_or_default(),
-            quorum: quorum.map_err(|error| words(&error)),
+            quorum: quorum.map_err(|error| format_error(&error)),
             nodes,
             topics,
-            strangers,
+            foreign_addresses,
             operations,
             transactions,
             reported,
@@ -153,7 +160,7 @@ impl Overview {
     }
 }
 
-type Known = (
+type NodesAndTopics = (
     BTreeMap<NodeId, RegisteredNode>,
     BTreeMap<String, ReplicatedTopic>,
 );
@@ -163,26 +170,26 @@ async fn quorum_of_any(
     client: &Client,
     nodes: &BTreeMap<NodeId, RegisteredNode>,
 ) -> Option<Quorum> {
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for addr in nodes.values().map(|node| node.addr.clone()) {
         // Separate connections keep a request that times out from delaying the next request to that node.
         let client = client.with_own_connections();
-        asked.spawn(async move {
-            tokio::time::timeout(QUORUM_MAX, client.quorum_at(&addr))
+        requests.spawn(async move {
+            tokio::time::timeout(QUORUM_TIMEOUT, client.quorum_at(&addr))
                 .await
                 .ok()?
                 .ok()
         });
     }
     loop {
-        if let Ok(Some(quorum)) = asked.join_next().await? {
+        if let Ok(Some(quorum)) = requests.join_next().await? {
             return Some(quorum);
         }
     }
 }
 
 /// The nodes and topics according to the leader of the metadata log, if it is reachable from here.
-async fn newest(client: &Client, leader: Option<&str>) -> Option<Known> {
+async fn newest(client: &Client, leader: Option<&str>) -> Option<NodesAndTopics> {
     leader?;
     let nodes = client.describe_nodes(leader).await.ok()?;
     let topics = client.describe_replicas(leader).await.ok()?;
@@ -197,7 +204,7 @@ async fn open_transactions(
     if !topics.contains_key(TRANSACTION_STATE) {
         return Vec::new();
     }
-    match tokio::time::timeout(ANSWER_MAX, client.open_transactions(None)).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, client.open_transactions(None)).await {
         Ok(Ok(found)) => found.open,
         // A node that does not respond is reported separately.
         Ok(Err(_)) | Err(_) => Vec::new(),
@@ -214,40 +221,45 @@ async fn operations(client: &Client, addresses: &[&String]) -> Option<Operations
         }
         None
     };
-    tokio::time::timeout(ANSWER_MAX, first).await.ok()?
+    tokio::time::timeout(RESPONSE_TIMEOUT, first).await.ok()?
 }
 
 /// Queries all nodes concurrently, because a node that is down takes long to time out.
-async fn ask_all(
+async fn query_nodes(
     client: &Client,
     nodes: BTreeMap<NodeId, RegisteredNode>,
     topics: &BTreeMap<String, ReplicatedTopic>,
-    words: Words,
+    format_error: ErrorFormatter,
 ) -> BTreeMap<NodeId, Node> {
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for (id, registered) in nodes {
-        let (client, doubtful) = (client.clone(), doubtful(id, topics));
-        asked.spawn(async move { (id, ask(&client, registered, &doubtful, words).await) });
+        let (client, partitions_to_check) = (client.clone(), partitions_to_check(id, topics));
+        requests.spawn(async move {
+            (
+                id,
+                query_node(&client, registered, &partitions_to_check, format_error).await,
+            )
+        });
     }
-    asked.join_all().await.into_iter().collect()
+    requests.join_all().await.into_iter().collect()
 }
 
 /// Finds the bootstrap addresses that lead to another cluster. The addresses of `known` nodes are skipped.
-async fn strangers(
+async fn foreign_addresses(
     client: &Client,
-    named: &[String],
+    bootstrap: &[String],
     known: BTreeSet<String>,
 ) -> BTreeMap<String, String> {
-    let mut asked = JoinSet::new();
-    for addr in named.iter().filter(|addr| !known.contains(*addr)) {
+    let mut requests = JoinSet::new();
+    for addr in bootstrap.iter().filter(|addr| !known.contains(*addr)) {
         let (client, addr) = (client.clone(), addr.clone());
-        asked.spawn(async move {
-            let other = tokio::time::timeout(ANSWER_MAX, other_cluster(&client, &addr)).await;
+        requests.spawn(async move {
+            let other = tokio::time::timeout(RESPONSE_TIMEOUT, other_cluster(&client, &addr)).await;
             // An address that does not respond is not reported, because other bootstrap addresses were given too.
             Some((addr, other.ok()?.ok()??))
         });
     }
-    asked.join_all().await.into_iter().flatten().collect()
+    requests.join_all().await.into_iter().flatten().collect()
 }
 
 /// The cluster of the node at an address, if it is not the one that the client is connected to.
@@ -263,7 +275,7 @@ async fn other_cluster(client: &Client, addr: &str) -> Result<Option<String>, Cl
 }
 
 /// The partitions that a node leads or is out of sync for. If the node has an offline log, it is among these.
-fn doubtful(id: NodeId, topics: &BTreeMap<String, ReplicatedTopic>) -> Partitions {
+fn partitions_to_check(id: NodeId, topics: &BTreeMap<String, ReplicatedTopic>) -> Partitions {
     let mut found = Partitions::new();
     for (name, topic) in topics {
         let partitions = topic.partitions.iter().filter(|(_, partition)| {
@@ -278,20 +290,20 @@ fn doubtful(id: NodeId, topics: &BTreeMap<String, ReplicatedTopic>) -> Partition
     found
 }
 
-async fn ask(
+async fn query_node(
     client: &Client,
     registered: RegisteredNode,
-    doubtful: &Partitions,
-    words: Words,
+    partitions_to_check: &Partitions,
+    format_error: ErrorFormatter,
 ) -> Node {
     let addr = registered.addr.clone();
     let mut node = Node {
         registered: Some(registered),
         ..Node::default()
     };
-    let told = async {
-        node.elsewhere = other_cluster(client, &addr).await?;
-        if node.elsewhere.is_none() {
+    let outcome = async {
+        node.foreign_cluster_id = other_cluster(client, &addr).await?;
+        if node.foreign_cluster_id.is_none() {
             // This reason remains if the requests time out, as they can while a node opens many partitions.
             node.not_ready = Some("it accepts connections but does not respond".to_owned());
             // A server other than Chronik reports no metadata image.
@@ -299,20 +311,20 @@ async fn ask(
             node.not_ready = image.as_ref().and_then(|image| image.pending_stage.clone());
             node.image = image.map(Ok);
             node.disk = client.node_disk(&addr).await?;
-            node.offline = client.offline_replicas(&addr, doubtful).await?;
+            node.offline = client.offline_replicas(&addr, partitions_to_check).await?;
             node.dead_letter_faults = client.dead_letter_faults(&addr).await?;
         }
         Ok::<_, ClientError>(())
     };
-    let told = tokio::time::timeout(ANSWER_MAX, told).await;
-    let failed = match told {
+    let outcome = tokio::time::timeout(RESPONSE_TIMEOUT, outcome).await;
+    let failed = match outcome {
         Ok(Ok(())) => return node,
         Ok(Err(error)) => {
             // An error, such as a missing permission, says nothing about readiness.
             node.not_ready.take_if(|_| node.image.is_none());
-            words(&error)
+            format_error(&error)
         }
-        Err(_) => format!("no response within {} s", ANSWER_MAX.as_secs()),
+        Err(_) => format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()),
     };
     node.image = Some(Err(failed));
     node

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chronik_types::NodeId;
 
-use super::{Ailing, Health, Levels, Node, Overview, Voters};
+use super::{Health, Levels, Node, Overview, PartitionProblem, Voters};
 use crate::{DrainState, MoveProgress, NodeState, OpenTransaction, json};
 
 /// The role of the metadata quorum's leader.
@@ -23,7 +23,7 @@ impl Status {
     pub fn state(&self, node: &Node) -> &'static str {
         let has_controller = self.overview.quorum.is_ok();
         match &node.registered {
-            Some(_) if node.elsewhere.is_some() => "other cluster",
+            Some(_) if node.foreign_cluster_id.is_some() => "other cluster",
             Some(registered) if registered.fenced => "fenced",
             Some(_) if has_controller => "active",
             Some(_) if node.is_silent() => "no answer",
@@ -101,7 +101,12 @@ impl Status {
                 .iter()
                 .map(OpenTransaction::json)
                 .collect(),
-            unhealthy_partitions: self.health.partitions.iter().map(Ailing::json).collect(),
+            unhealthy_partitions: self
+                .health
+                .partitions
+                .iter()
+                .map(PartitionProblem::json)
+                .collect(),
             faulty_links: self
                 .overview
                 .faulty_links()
@@ -164,7 +169,7 @@ pub fn moved_bytes(moves: &[MoveProgress]) -> (u64, u64) {
     (copied.sum(), moves.iter().map(|m| m.planned.bytes).sum())
 }
 
-impl Ailing {
+impl PartitionProblem {
     /// An item of `unhealthy_partitions`.
     pub fn json(&self) -> json::UnhealthyPartition<'_> {
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();

@@ -153,13 +153,18 @@ impl TablesStatus {
     pub(crate) fn of(responses: &BTreeMap<NodeId, Option<Response>>, now: Timestamp) -> Self {
         let responding = responses
             .iter()
-            .filter_map(|(id, it)| Some((id.get(), it.as_ref()?)));
+            .filter_map(|(id, response)| Some((id.get(), response.as_ref()?)));
         let responding: BTreeMap<_, _> = responding.collect_btree();
         // While leadership moves, the nodes disagree on a table's writer. A node that names itself as the writer takes
         // precedence.
         let (mut described, mut reports) = (BTreeMap::new(), BTreeMap::new());
         for (id, response) in &responding {
-            reports.extend(response.reports.iter().map(|it| ((*id, &*it.name), it)));
+            reports.extend(
+                response
+                    .reports
+                    .iter()
+                    .map(|report| ((*id, &*report.name), report)),
+            );
             for table in &response.tables {
                 if table.writer_id == *id || !described.contains_key(&*table.name) {
                     described.insert(&*table.name, table);
@@ -170,26 +175,29 @@ impl TablesStatus {
             let report = reports.get(&(table.writer_id, name)).copied();
             TableStatus::of(table, report, responding.contains_key(&table.writer_id))
         });
-        let mut writers = responding.values().filter(|it| !it.reports.is_empty());
+        let mut writers = responding
+            .values()
+            .filter(|response| !response.reports.is_empty());
         let silent = responses.iter().filter(|(_, response)| response.is_none());
         let mut status = Self {
-            url: (responding.values()).find_map(|it| Some(it.url.as_ref()?.to_string())),
-            has_registry: writers.all(|it| it.has_registry),
+            url: (responding.values())
+                .find_map(|response| Some(response.url.as_ref()?.to_string())),
+            has_registry: writers.all(|writer| writer.has_registry),
             tables: tables.collect(),
             silent_nodes: silent.map(|(id, _)| id.get()).collect(),
             ..Self::default()
         };
         if !status.tables.is_empty() {
-            status.judge_stores(&responding);
-            status.judge_tables(now);
+            status.check_stores(&responding);
+            status.check_tables(now);
         }
         status
     }
 
-    fn judge_stores(&mut self, responses: &BTreeMap<i32, &Response>) {
+    fn check_stores(&mut self, responses: &BTreeMap<i32, &Response>) {
         let without = responses
             .iter()
-            .filter(|(_, it)| it.url.is_none() && !it.tables.is_empty());
+            .filter(|(_, response)| response.url.is_none() && !response.tables.is_empty());
         let without = some_of(without.map(|(id, _)| id));
         if !without.is_empty() {
             let text =
@@ -197,16 +205,18 @@ impl TablesStatus {
             self.warnings.push(format!("node {without} {text}"));
         }
         let [with, without] = [true, false].map(|has_registry| {
-            let nodes = responses
-                .iter()
-                .filter(|(_, it)| it.url.is_some() && it.has_registry == has_registry);
+            let nodes = responses.iter().filter(|(_, response)| {
+                response.url.is_some() && response.has_registry == has_registry
+            });
             some_of(nodes.map(|(id, _)| id))
         });
         if !with.is_empty() && !without.is_empty() {
             let text = "has no schema registry, which tables need on every node; see chronik.console.registry.url";
             self.warnings.push(format!("node {without} {text}"));
         }
-        let urls = responses.values().filter_map(|it| it.url.as_deref());
+        let urls = responses
+            .values()
+            .filter_map(|response| response.url.as_deref());
         let urls: BTreeSet<_> = urls.collect_btree();
         if urls.len() > 1 {
             let urls = some_of(urls);
@@ -216,27 +226,33 @@ impl TablesStatus {
         }
     }
 
-    fn judge_tables(&mut self, now: Timestamp) {
+    fn check_tables(&mut self, now: Timestamp) {
         let tables = &self.tables;
-        let naming = |text: &str, is_meant: &dyn Fn(&TableStatus) -> bool| {
-            let names = some_of(tables.iter().filter(|it| is_meant(it)).map(|it| &it.topic));
+        let naming = |text: &str, is_affected: &dyn Fn(&TableStatus) -> bool| {
+            let names = some_of(
+                tables
+                    .iter()
+                    .filter(|table| is_affected(table))
+                    .map(|table| &table.topic),
+            );
             (!names.is_empty()).then(|| format!("{text}: {names}"))
         };
         let is_recent = |gap: &Gap| now.as_millis().saturating_sub(gap.found_ms) < GAP_WARNING_MS;
         let gaps = "tables with a gap from the last day, which `chronik table status` shows";
-        self.unchecked = naming("tables whose writer does not respond", &|it| {
-            it.state == TableState::Unknown
+        self.unchecked = naming("tables whose writer does not respond", &|table| {
+            table.state == TableState::Unknown
         });
-        self.problems.extend(first_errors(tables, |it| &it.error));
+        self.problems
+            .extend(first_errors(tables, |table| &table.error));
         self.problems.extend(self.unchecked.clone());
         self.warnings
-            .extend(first_errors(tables, |it| &it.upkeep_error));
+            .extend(first_errors(tables, |table| &table.upkeep_error));
         self.warnings
-            .extend(naming("tables that are behind", &|it| {
-                it.state == TableState::Behind
+            .extend(naming("tables that are behind", &|table| {
+                table.state == TableState::Behind
             }));
         self.warnings
-            .extend(naming(gaps, &|it| it.gaps.iter().any(is_recent)));
+            .extend(naming(gaps, &|table| table.gaps.iter().any(is_recent)));
     }
 
     /// Adds the findings to those of the cluster.
@@ -244,7 +260,7 @@ impl TablesStatus {
         let known = self
             .problems
             .iter()
-            .filter(|it| Some(*it) != self.unchecked.as_ref());
+            .filter(|problem| Some(*problem) != self.unchecked.as_ref());
         for (text, severity) in known
             .map(|text| (text, Severity::Problem))
             .chain(self.warnings.iter().map(|text| (text, Severity::Warning)))
@@ -266,7 +282,7 @@ fn first_errors(tables: &[TableStatus], of: fn(&TableStatus) -> &Option<String>)
     const NAMED_MAX: usize = 5;
     let failed = tables
         .iter()
-        .filter_map(|it| Some((&it.topic, of(it).as_ref()?)));
+        .filter_map(|table| Some((&table.topic, of(table).as_ref()?)));
     let others = some_of(failed.clone().skip(NAMED_MAX).map(|(topic, _)| topic));
     let others = (!others.is_empty()).then(|| format!("more tables have errors: {others}"));
     let named = failed
@@ -354,7 +370,7 @@ mod tests {
         }
     }
 
-    fn judged(responses: [Option<Response>; 2]) -> (TablesStatus, Health) {
+    fn evaluate(responses: [Option<Response>; 2]) -> (TablesStatus, Health) {
         let responses = [1, 2].map(NodeId::new).into_iter().zip(responses).collect();
         let (status, mut health) = (
             TablesStatus::of(&responses, Timestamp::default()),
@@ -368,7 +384,7 @@ mod tests {
     fn a_silent_writer_and_a_failed_sweep_leave_the_cluster_healthy_and_are_named() {
         let mut report = current("a");
         report.upkeep_error = Some("sweep: refused".into());
-        let (status, health) = judged([response("s3://lake", report), None]);
+        let (status, health) = evaluate([response("s3://lake", report), None]);
         assert_eq!(status.problems, ["tables whose writer does not respond: b"]);
         assert_eq!(health.problems, [""; 0]);
         assert_eq!(health.warnings, ["table a: sweep: refused"]);
@@ -377,7 +393,7 @@ mod tests {
 
     #[test]
     fn nodes_that_differ_in_their_store_or_registry_are_named() {
-        let (status, health) = judged([
+        let (status, health) = evaluate([
             response("s3://lake", current("a")),
             response("s3://other", current("b")),
         ]);
@@ -385,7 +401,7 @@ mod tests {
             status
                 .tables
                 .iter()
-                .all(|it| it.state == TableState::Current)
+                .all(|table| table.state == TableState::Current)
         );
         assert!(health.problems[0].contains("different stores (s3://lake, s3://other)"));
         assert!(health.warnings[0].starts_with("node 2 has no schema registry"));

@@ -67,7 +67,7 @@ fn healthy() -> Overview {
             usable: 1,
         }),
         not_ready: None,
-        elsewhere: None,
+        foreign_cluster_id: None,
         offline: BTreeMap::new(),
     };
     let ids = [id(1), id(2), id(3)];
@@ -97,7 +97,7 @@ fn healthy() -> Overview {
         }),
         nodes: ids.into_iter().map(|id| (id, node(id))).collect(),
         topics: BTreeMap::from([("orders".to_owned(), topic)]),
-        strangers: BTreeMap::new(),
+        foreign_addresses: BTreeMap::new(),
         operations: None,
         transactions: Vec::new(),
         taken_at: Timestamp::from_millis(100_000),
@@ -115,9 +115,13 @@ fn check(change: impl FnOnce(&mut Overview), expected: Expect) {
     for remark in &health.remarks {
         text += &format!("note: {remark}\n");
     }
-    for ailing in &health.partitions {
-        let (topic, partition) = (&ailing.topic, ailing.partition);
-        text += &format!("{topic}-{partition}: {}: {}\n", ailing.state, ailing.why());
+    for unhealthy in &health.partitions {
+        let (topic, partition) = (&unhealthy.topic, unhealthy.partition);
+        text += &format!(
+            "{topic}-{partition}: {}: {}\n",
+            unhealthy.state,
+            unhealthy.why()
+        );
     }
     expected.assert_eq(&text);
 }
@@ -138,7 +142,7 @@ fn set(overview: &mut Overview, partitions: [ReplicatedPartition; 2]) {
 }
 
 #[test]
-fn three_nodes_with_everything_are_healthy() {
+fn three_caught_up_nodes_are_healthy() {
     check(|_| {}, expect![""]);
 }
 
@@ -184,7 +188,7 @@ fn add_voter_is_advised_only_if_no_running_node_is_being_promoted() {
 }
 
 #[test]
-fn a_node_that_is_gone_is_named_at_each_partition_that_misses_it() {
+fn a_node_that_is_down_is_named_for_each_affected_partition() {
     check(
         |overview| {
             fence(overview, 3);
@@ -230,7 +234,7 @@ fn a_replica_that_is_alive_and_not_in_sync_lags_behind() {
 }
 
 #[test]
-fn a_replica_that_is_being_added_is_not_missed() {
+fn a_replica_being_added_does_not_make_a_partition_under_replicated() {
     check(
         |overview| {
             let moving = |isr: &[i32]| ReplicatedPartition {
@@ -248,7 +252,7 @@ fn a_replica_that_is_being_added_is_not_missed() {
 }
 
 #[test]
-fn where_nobody_leads_by_itself_the_command_that_helps_is_told() {
+fn the_unclean_election_command_is_shown_if_no_replica_can_be_elected() {
     check(
         |overview| {
             fence(overview, 3);
@@ -267,7 +271,7 @@ fn where_nobody_leads_by_itself_the_command_that_helps_is_told() {
 }
 
 #[test]
-fn who_led_last_leads_again_without_a_command() {
+fn a_running_last_known_elr_member_needs_no_unclean_election() {
     check(
         |overview| {
             let mut back = partition(None, &[1, 2, 3], &[]);
@@ -283,7 +287,7 @@ fn who_led_last_leads_again_without_a_command() {
 }
 
 #[test]
-fn a_leader_without_room_or_without_its_log_is_as_bad_as_it_is_for_clients() {
+fn a_leader_with_a_full_disk_is_read_only_and_one_without_its_log_is_offline() {
     let full = |overview: &mut Overview| {
         let node = overview.nodes.get_mut(&id(1)).unwrap();
         node.disk.as_mut().unwrap().usable = 0;
@@ -344,7 +348,7 @@ fn a_member_without_all_metadata_is_a_problem_only_after_a_while() {
 }
 
 #[test]
-fn a_leader_of_a_moment_ago_that_has_not_heard_everybody_is_no_problem() {
+fn a_new_controller_that_has_not_heard_from_every_node_is_no_problem() {
     check(
         |overview| {
             replica(overview, 2).heard_ago = None;
@@ -373,15 +377,15 @@ fn a_node_that_was_removed_or_is_joining_is_a_remark() {
 }
 
 #[test]
-fn whoever_is_in_another_cluster_is_a_problem_of_its_own() {
+fn a_node_in_another_cluster_is_a_separate_problem() {
     check(
         |overview| {
             fence(overview, 3);
             let three = overview.nodes.get_mut(&id(3)).unwrap();
-            three.elsewhere = Some("d".to_owned());
+            three.foreign_cluster_id = Some("d".to_owned());
             three.image = None;
             let other = ("h9:9092".to_owned(), "e".to_owned());
-            overview.strangers.extend([other]);
+            overview.foreign_addresses.extend([other]);
         },
         expect![[r#"
             problem: h9:9092 is in another cluster (e)
@@ -391,7 +395,7 @@ fn whoever_is_in_another_cluster_is_a_problem_of_its_own() {
 }
 
 #[test]
-fn so_many_nodes_can_be_waited_for() {
+fn fewer_registered_nodes_than_expected_are_a_problem() {
     let overview = healthy();
     let mut health = Health::of(&overview);
     health.expect(3, &overview);
@@ -401,7 +405,7 @@ fn so_many_nodes_can_be_waited_for() {
 }
 
 #[test]
-fn without_a_majority_partitions_of_nodes_that_do_nothing_are_offline() {
+fn without_a_quorum_partitions_led_by_unresponsive_or_empty_nodes_are_offline() {
     check(
         |overview| {
             overview.quorum = Err("no leader".to_owned());
@@ -427,7 +431,7 @@ fn without_a_majority_partitions_of_nodes_that_do_nothing_are_offline() {
 }
 
 #[test]
-fn without_a_leader_of_the_metadata_log_nothing_else_is_claimed() {
+fn a_missing_controller_causes_no_further_problems_to_be_reported() {
     check(
         |overview| overview.quorum = Err("no leader".to_owned()),
         expect![[r#"
@@ -464,7 +468,7 @@ fn clock_skew_is_a_note_and_a_node_that_clients_cannot_reach_a_problem() {
 }
 
 #[test]
-fn what_a_node_lacks_counts_from_its_own_image_where_it_can_be_asked() {
+fn metadata_lag_is_computed_from_the_nodes_own_image_if_it_responds() {
     let mut overview = healthy();
     replica(&mut overview, 2).end = Some(Offset::new(12));
     assert_eq!(overview.behind(id(2)), Some(0));

@@ -9,7 +9,7 @@ use super::Overview;
 use crate::{OpenTransaction, json};
 
 /// A transaction that has been open for this long is reported as a note.
-const LONG: Duration = Duration::from_secs(10);
+const LONG_RUNNING_AFTER: Duration = Duration::from_secs(10);
 
 /// Names the first hanging transaction, and counts the others.
 pub(super) fn hanging(overview: &Overview) -> Option<String> {
@@ -36,7 +36,7 @@ pub(super) fn long_running(overview: &Overview) -> Option<String> {
             .as_millis()
             .checked_sub(open.started?.as_millis())?;
         let age = Duration::from_millis(millis.try_into().ok()?);
-        (open.holds_last_stable_offset && age >= LONG).then_some(age)
+        (open.holds_last_stable_offset && age >= LONG_RUNNING_AFTER).then_some(age)
     };
     let long = overview
         .transactions

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use chronik_types::NodeId;
 use chronik_types::words::counted;
 
-use super::SILENT;
+use super::UNRESPONSIVE_AFTER;
 use super::overview::Overview;
 
 /// The voters of a quorum that has a leader.
@@ -84,7 +84,7 @@ fn promotion(overview: &Overview) -> Option<String> {
     pending.retain(|id| replica(id).is_none_or(|replica| !replica.voter));
     let is_running = |id: &NodeId| {
         let heard_ago = replica(id).and_then(|replica| replica.heard_ago);
-        intended(id).is_some() || heard_ago.is_some_and(|ago| ago <= SILENT)
+        intended(id).is_some() || heard_ago.is_some_and(|ago| ago <= UNRESPONSIVE_AFTER)
     };
     if !pending.iter().any(is_running) {
         return None;

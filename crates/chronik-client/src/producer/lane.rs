@@ -38,20 +38,20 @@ const LAST_WITH_NAMES: i16 = 12;
 /// The last version of Produce that does not add its partition to the transaction (KIP-890).
 const LAST_WITHOUT_IMPLICIT_ADD: i16 = 11;
 
-type Answer = Pin<Box<dyn Future<Output = Result<Delivered, ClientError>> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Result<Delivered, ClientError>> + Send>>;
 
 /// A batch in flight.
-struct Flight {
+struct InFlightBatch {
     batch: Bytes,
-    waiting: Vec<Waiting>,
+    waiting: Vec<PendingRecord>,
     created: Instant,
     /// Whether an attempt ended without showing if the batch was written.
     maybe_written: bool,
-    answer: Answer,
+    response_future: ResponseFuture,
 }
 
 /// A record in a batch, with the channel for its result.
-struct Waiting {
+struct PendingRecord {
     done: oneshot::Sender<Result<Delivered, SendError>>,
     permit: OwnedSemaphorePermit,
     /// The record itself, which is kept only if its batch may be split.
@@ -69,7 +69,7 @@ pub(super) struct Lane {
     batch_bytes: usize,
     /// The size of the largest batch that the partition has accepted from the current producer id.
     accepted_bytes: usize,
-    window: VecDeque<Flight>,
+    window: VecDeque<InFlightBatch>,
     /// The connection that the newest batch in the window was sent on, if it was sent.
     connection: Option<Connection>,
     identity: Option<ProducerIdentity>,
@@ -104,14 +104,14 @@ impl Lane {
     pub(super) async fn run(mut self) {
         let mut open = true;
         while open || !self.window.is_empty() || !self.held.is_empty() {
-            let room = (open || !self.held.is_empty()) && self.has_room();
+            let may_send = (open || !self.held.is_empty()) && self.can_send_batch();
             let front = self.window.front_mut();
             tokio::select! {
                 biased;
-                answer = async { (&mut front.expect("the branch is off without one").answer).await },
-                    if front.is_some() => self.settle(answer).await,
-                record = next(&mut self.held, &mut self.records), if room => match record {
-                    Some(first) => self.ship(first).await,
+                result = async { (&mut front.expect("the branch is disabled while the window is empty").response_future).await },
+                    if front.is_some() => self.handle_response(result).await,
+                record = next(&mut self.held, &mut self.records), if may_send => match record {
+                    Some(first) => self.build_and_send(first).await,
                     None => open = false,
                 },
             }
@@ -120,15 +120,16 @@ impl Lane {
 
     /// Whether another batch may be sent. None may follow a batch that could be split, because it would be written
     /// before that batch's records.
-    fn has_room(&self) -> bool {
+    fn can_send_batch(&self) -> bool {
         let options = &self.core.options;
-        let may_be_split =
-            |flight: &Flight| options.splits_batches && flight.batch.len() > self.accepted_bytes;
+        let may_be_split = |flight: &InFlightBatch| {
+            options.splits_batches && flight.batch.len() > self.accepted_bytes
+        };
         self.window.len() < options.in_flight && !self.window.back().is_some_and(may_be_split)
     }
 
     /// Builds a batch that begins with this record, and sends it.
-    async fn ship(&mut self, first: Queued) {
+    async fn build_and_send(&mut self, first: Queued) {
         let mut builder = BatchBuilder::new(self.core.options.codec);
         let mut waiting = Vec::new();
         let mut earlier = std::mem::take(&mut self.held);
@@ -168,13 +169,13 @@ impl Lane {
         }
         match self.stamp(builder).await {
             Ok(batch) => {
-                let answer = self.transmit(&batch).await;
-                self.window.push_back(Flight {
+                let response_future = self.transmit(&batch).await;
+                self.window.push_back(InFlightBatch {
                     batch,
                     waiting,
                     created: self.core.client.clock().now(),
                     maybe_written: false,
-                    answer,
+                    response_future,
                 });
             }
             Err(cause) => self.fail(waiting, &cause, false),
@@ -186,7 +187,12 @@ impl Lane {
     }
 
     /// Adds the record, or holds it for the next batch.
-    fn add(&mut self, builder: &mut BatchBuilder, waiting: &mut Vec<Waiting>, queued: Queued) {
+    fn add(
+        &mut self,
+        builder: &mut BatchBuilder,
+        waiting: &mut Vec<PendingRecord>,
+        queued: Queued,
+    ) {
         let record = &queued.record;
         let large = builder.size() + record.cost() > self.batch_bytes;
         if builder.count() > 0 && large {
@@ -199,14 +205,14 @@ impl Lane {
             record.value.as_deref(),
             &record.headers,
         );
-        let one = Waiting {
+        let pending = PendingRecord {
             done: queued.done,
             permit: queued.permit,
             record: self.core.options.splits_batches.then_some(queued.record),
         };
         match pushed {
-            Ok(()) => waiting.push(one),
-            Err(error) => self.fail(vec![one], &self.batch_error(error), false),
+            Ok(()) => waiting.push(pending),
+            Err(error) => self.fail(vec![pending], &self.batch_error(error), false),
         }
     }
 
@@ -246,14 +252,14 @@ impl Lane {
     }
 
     /// Sends a batch to the partition's leader. A failure to send is returned through the response future.
-    async fn transmit(&mut self, batch: &Bytes) -> Answer {
+    async fn transmit(&mut self, batch: &Bytes) -> ResponseFuture {
         match self.try_transmit(batch).await {
-            Ok(answer) => answer,
+            Ok(response_future) => response_future,
             Err(error) => Box::pin(ready(Err(error))),
         }
     }
 
-    async fn try_transmit(&mut self, batch: &Bytes) -> Result<Answer, ClientError> {
+    async fn try_transmit(&mut self, batch: &Bytes) -> Result<ResponseFuture, ClientError> {
         let previous = self.connection.take();
         let leader = self.core.client.leader(&self.topic, self.partition).await?;
         let connection = self.core.pool.get(&leader.addr).await?;
@@ -296,17 +302,17 @@ impl Lane {
                 log_append_time: None,
             }))));
         }
-        let answer = connection.send(&request, version);
+        let response_future = connection.send(&request, version);
         self.connection = Some(connection);
         let subject = format!("{}-{partition}", self.topic);
         Ok(Box::pin(async move {
-            judge(&subject, partition, answer.await?)
+            batch_result(&subject, partition, response_future.await?)
         }))
     }
 
     /// Handles the response for the batch at the front of the window.
-    async fn settle(&mut self, answer: Result<Delivered, ClientError>) {
-        match answer {
+    async fn handle_response(&mut self, result: Result<Delivered, ClientError>) {
+        match result {
             Ok(delivered) => {
                 self.backoff = self.core.client.backoff().min;
                 if let Some(flight) = self.window.pop_front() {
@@ -324,10 +330,10 @@ impl Lane {
                     after = now.since(front.created);
                 }
                 if !error.is_retriable() {
-                    self.refuse(error);
+                    self.fail_permanently(error);
                 } else if after + self.backoff >= timeout {
                     let last = Box::new(error);
-                    self.refuse(ClientError::GaveUp { after, last });
+                    self.fail_permanently(ClientError::GaveUp { after, last });
                 } else {
                     self.recover(&error).await;
                 }
@@ -356,7 +362,7 @@ impl Lane {
             self.sequence = Sequence::new(header.base_sequence);
         }
         let mut bytes = 0;
-        for Waiting {
+        for PendingRecord {
             done,
             permit,
             record,
@@ -374,7 +380,7 @@ impl Lane {
     }
 
     /// Fails the batch at the front of the window permanently. With idempotence, the later batches in flight fail too.
-    fn refuse(&mut self, cause: ClientError) {
+    fn fail_permanently(&mut self, cause: ClientError) {
         if let Some(front) = self.window.pop_front() {
             self.fail(front.waiting, &cause, front.maybe_written);
         }
@@ -389,12 +395,12 @@ impl Lane {
         }
     }
 
-    fn fail(&self, waiting: Vec<Waiting>, cause: &ClientError, maybe_written: bool) {
+    fn fail(&self, waiting: Vec<PendingRecord>, cause: &ClientError, maybe_written: bool) {
         // The failure is recorded before the permits are released, so that a commit sees it after its flush.
         self.core.record_failure(cause);
-        for one in waiting {
+        for pending in waiting {
             let cause = cause.clone();
-            let _ = one.done.send(Err(SendError {
+            let _ = pending.done.send(Err(SendError {
                 cause,
                 maybe_written,
             }));
@@ -407,11 +413,11 @@ impl Lane {
         let mut left = VecDeque::new();
         for (index, mut flight) in std::mem::take(&mut self.window).into_iter().enumerate() {
             // The first batch's response was already consumed: it is `error`.
-            let answer = match index {
+            let result = match index {
                 0 => Err(error.clone()),
-                _ => (&mut flight.answer).await,
+                _ => (&mut flight.response_future).await,
             };
-            match answer {
+            match result {
                 Ok(delivered) => flight.deliver(delivered),
                 Err(error) if error.is_retriable() || self.core.options.idempotent => {
                     flight.maybe_written |= error.outcome_unknown();
@@ -424,51 +430,51 @@ impl Lane {
         self.backoff = (self.backoff * 2).min(self.core.client.backoff().max);
         self.core.client.mark_metadata_stale(&self.topic);
         for mut flight in left {
-            flight.answer = self.transmit(&flight.batch).await;
+            flight.response_future = self.transmit(&flight.batch).await;
             self.window.push_back(flight);
         }
     }
 }
 
-impl Flight {
+impl InFlightBatch {
     fn deliver(self, first: Delivered) {
         let offsets = first.offset.map(Offset::get);
-        for (index, one) in (0_i64..).zip(self.waiting) {
+        for (index, pending) in (0_i64..).zip(self.waiting) {
             let delivered = Delivered {
                 offset: offsets.map(|base| Offset::new(base + index)),
                 ..first
             };
             // The caller may have dropped its `Delivery`.
-            let _ = one.done.send(Ok(delivered));
+            let _ = pending.done.send(Ok(delivered));
         }
     }
 }
 
 /// Extracts the result of the single batch from a Produce response.
-fn judge(
+fn batch_result(
     subject: &str,
     partition: PartitionId,
     response: ProduceResponse,
 ) -> Result<Delivered, ClientError> {
-    let answer = response
+    let result = response
         .responses
         .into_iter()
         .flat_map(|topic| topic.partition_responses)
-        .find(|answer| answer.index == partition.get())
+        .find(|result| result.index == partition.get())
         .ok_or_else(|| ClientError::Incomplete {
             api: ApiKey::Produce,
             subject: subject.to_owned(),
         })?;
     // DUPLICATE_SEQUENCE_NUMBER is a success: the server has the batch, but no longer knows its offset.
-    if answer.error_code != ErrorCode::DuplicateSequenceNumber.code() {
-        let message = answer.error_message.as_deref();
-        ClientError::check(ApiKey::Produce, subject, answer.error_code, message)?;
+    if result.error_code != ErrorCode::DuplicateSequenceNumber.code() {
+        let message = result.error_message.as_deref();
+        ClientError::check(ApiKey::Produce, subject, result.error_code, message)?;
     }
     Ok(Delivered {
         partition,
-        offset: (answer.base_offset >= 0).then(|| Offset::new(answer.base_offset)),
-        log_append_time: (answer.log_append_time_ms >= 0)
-            .then(|| Timestamp::from_millis(answer.log_append_time_ms)),
+        offset: (result.base_offset >= 0).then(|| Offset::new(result.base_offset)),
+        log_append_time: (result.log_append_time_ms >= 0)
+            .then(|| Timestamp::from_millis(result.log_append_time_ms)),
     })
 }
 

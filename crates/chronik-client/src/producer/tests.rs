@@ -83,7 +83,7 @@ async fn every_record_learns_its_offset_with_every_codec() {
 }
 
 #[tokio::test]
-async fn batches_gather_what_waits_up_to_their_size() {
+async fn queued_records_are_batched_up_to_the_batch_size() {
     let fake = Fake::start(&[("t", 1)]).await;
     let options = ProducerOptions {
         batch_bytes: 10_000,
@@ -108,7 +108,7 @@ async fn an_idempotent_producer_writes_once_and_in_order_through_any_retriable_f
         Fault::Code(ErrorCode::NotLeaderOrFollower),
         Fault::Code(ErrorCode::NotEnoughReplicas),
         Fault::Lost,
-        Fault::AnswerLost,
+        Fault::ResponseLost,
     ];
     for fault in faults {
         for index in 0..6 {
@@ -142,7 +142,7 @@ async fn a_batch_does_not_overtake_an_earlier_one_that_could_not_be_sent() {
 }
 
 #[tokio::test]
-async fn a_final_refusal_fails_what_is_behind_it_in_flight_and_the_next_record_starts_over() {
+async fn a_fatal_error_fails_later_batches_in_flight_and_the_next_record_succeeds() {
     let fake = Fake::start(&[("t", 1)]).await;
     fake.fail(ApiKey::Produce, [Fault::Code(ErrorCode::MessageTooLarge)]);
     let producer = Producer::new(client(&fake).await, options()).await.unwrap();
@@ -161,7 +161,7 @@ async fn a_final_refusal_fails_what_is_behind_it_in_flight_and_the_next_record_s
 }
 
 #[tokio::test]
-async fn without_idempotence_a_refusal_costs_its_own_batch_only() {
+async fn without_idempotence_a_rejection_fails_only_its_own_batch() {
     let fake = Fake::start(&[("t", 1)]).await;
     let refused = Fault::Code(ErrorCode::InvalidRecord);
     fake.fail(ApiKey::Produce, [Fault::Nothing, refused]);
@@ -182,8 +182,8 @@ async fn a_failure_says_whether_the_record_may_have_been_written() {
     for (fault, timeout, maybe_written) in [
         (Fault::Code(ErrorCode::NotEnoughReplicas), 0, false),
         (Fault::Code(ErrorCode::NotEnoughReplicas), 60, false),
-        (Fault::AnswerLost, 0, true),
-        (Fault::AnswerLost, 60, true),
+        (Fault::ResponseLost, 0, true),
+        (Fault::ResponseLost, 60, true),
     ] {
         let fake = Fake::start(&[("t", 1)]).await;
         fake.fail(ApiKey::Produce, [fault; 1000]);
@@ -277,7 +277,7 @@ async fn a_partition_that_is_not_there_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn after_a_final_refusal_a_record_is_not_taken_for_one_of_before() {
+async fn after_a_fatal_error_a_new_record_is_not_mistaken_for_a_duplicate() {
     let fake = Fake::start(&[("t", 1)]).await;
     let nothing = Fault::Nothing;
     let refused = Fault::Code(ErrorCode::MessageTooLarge);

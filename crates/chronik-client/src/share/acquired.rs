@@ -175,7 +175,13 @@ mod tests {
         assert_eq!(offsets.collect::<Vec<_>>(), [1, 3, 4, 5]);
         acquired.accepted = 2;
         let batches = acquired.acknowledgements().into_values().flatten();
-        let batches = batches.map(|it| (it.first_offset, it.last_offset, it.acknowledge_types[0]));
+        let batches = batches.map(|batch| {
+            (
+                batch.first_offset,
+                batch.last_offset,
+                batch.acknowledge_types[0],
+            )
+        });
         assert_eq!(
             batches.collect::<Vec<_>>(),
             [(1, 1, ACCEPT), (3, 3, ACCEPT), (4, 5, RELEASE), (6, 7, GAP)]

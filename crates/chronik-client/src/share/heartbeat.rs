@@ -130,7 +130,11 @@ async fn run(
 async fn resolve(client: &Client, topics: &[String], names: &mut BTreeMap<Uuid, Arc<str>>) {
     for topic in topics {
         if client.has_topic(topic).await == Ok(true)
-            && let Some(id) = client.cluster().topics.get(topic).and_then(|it| it.id)
+            && let Some(id) = client
+                .cluster()
+                .topics
+                .get(topic)
+                .and_then(|metadata| metadata.id)
         {
             names.insert(id.get(), topic.as_str().into());
         }

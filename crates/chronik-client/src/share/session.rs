@@ -37,7 +37,7 @@ pub(super) struct Session {
 }
 
 /// A request that has been sent.
-pub(super) struct Flight {
+pub(super) struct InFlightRequest {
     pub(super) session: Session,
     /// The pending response. A ShareAcknowledge response is converted to a ShareFetch response without records.
     pub(super) response: BoxFuture<'static, Result<ShareFetchResponse, ClientError>>,
@@ -72,7 +72,7 @@ impl Session {
         identity: &Identity,
         wanted: &BTreeSet<Key>,
         acquire: Acquire,
-    ) -> Flight {
+    ) -> InFlightRequest {
         let mut batches = self.acquired.acknowledgements();
         // Every request lists all partitions, which re-adds any that the leader has removed from the session after an
         // error.
@@ -122,7 +122,7 @@ impl Session {
         }))
     }
 
-    pub(super) fn acknowledge(self, identity: &Identity) -> Flight {
+    pub(super) fn acknowledge(self, identity: &Identity) -> InFlightRequest {
         let batch = |batch: fetch::AcknowledgementBatch| acknowledge::AcknowledgementBatch {
             first_offset: batch.first_offset,
             last_offset: batch.last_offset,
@@ -153,7 +153,7 @@ impl Session {
 
     /// Closes the session: sends the pending acknowledgements, and releases all other records that the member holds on
     /// this leader.
-    pub(super) fn close(mut self, identity: &Identity) -> Flight {
+    pub(super) fn close(mut self, identity: &Identity) -> InFlightRequest {
         self.epoch = CLOSE_EPOCH;
         self.acknowledge(identity)
     }
@@ -161,10 +161,10 @@ impl Session {
     fn into_flight(
         mut self,
         response: BoxFuture<'static, Result<ShareFetchResponse, ClientError>>,
-    ) -> Flight {
+    ) -> InFlightRequest {
         let is_last = self.epoch == CLOSE_EPOCH;
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
-        Flight {
+        InFlightRequest {
             has_accepted: std::mem::take(&mut self.acquired).accepted > 0,
             session: self,
             response,

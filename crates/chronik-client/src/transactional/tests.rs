@@ -126,7 +126,7 @@ async fn a_commit_fails_definitely_only_if_no_attempt_may_have_taken_effect() {
     for (faults, expected) in [
         ([busy, fenced], Fenced),
         ([busy, invalid], Abortable),
-        ([Fault::AnswerLost, fenced], Unknown),
+        ([Fault::ResponseLost, fenced], Unknown),
         ([moved, invalid], Unknown),
     ] {
         let (fake, mut producer) = open(2).await;

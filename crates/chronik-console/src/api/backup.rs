@@ -55,13 +55,13 @@ pub(super) async fn deleted_topics(call: &Call) -> Outcome {
     let bootstrap = address.map_or_else(String::new, |address| {
         format!(" --bootstrap {}", shell_word(address))
     });
-    let mut namesakes = BTreeMap::<&str, usize>::new();
+    let mut count_by_name = BTreeMap::<&str, usize>::new();
     for topic in &topics {
-        *namesakes.entry(&topic.name).or_default() += 1;
+        *count_by_name.entry(&topic.name).or_default() += 1;
     }
     let deleted = topics.iter().filter_map(|topic| {
         let deleted = topic.deleted?;
-        let is_unique = namesakes[topic.name.as_str()] == 1;
+        let is_unique = count_by_name[topic.name.as_str()] == 1;
         let command = restore_command(topic, is_unique, existing.contains_key(&topic.name));
         Some(DeletedTopic {
             name: &topic.name,

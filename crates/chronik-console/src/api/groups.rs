@@ -36,7 +36,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
     if let Some(topic) = call.parameter("topic")? {
         rows.retain_mut(|(_, partitions)| {
             let partitions = partitions.get_or_insert_default();
-            partitions.retain(|one| one.partition_key.0 == topic);
+            partitions.retain(|progress| progress.partition_key.0 == topic);
             !partitions.is_empty()
         });
     }
@@ -58,7 +58,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
         let findings = reported
             .findings
             .iter()
-            .filter(|it| it.subject.parts() == ("group", &group.group));
+            .filter(|finding| finding.subject.parts() == ("group", &group.group));
         json!({
             "name": group.group,
             "findings": findings.collect::<Vec<_>>(),
@@ -132,6 +132,6 @@ fn keep_existing(partitions: &mut Vec<Progress<'_>>, bounds: &BTreeMap<NamedPart
 
 fn topic_names<'a>(partitions: impl Iterator<Item = &'a Progress<'a>>) -> BTreeSet<String> {
     partitions
-        .map(|one| one.partition_key.0.clone())
+        .map(|progress| progress.partition_key.0.clone())
         .collect_btree()
 }

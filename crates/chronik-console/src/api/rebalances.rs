@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_starts_of_the_last_quarter_of_an_hour_count() {
+    fn only_rebalance_starts_of_the_last_15_minutes_count() {
         let start = "rebalance started: member m timed out";
         let events = [
             (0, start),

@@ -200,11 +200,11 @@ async fn new_window(
 
 async fn window_warning(call: &Call, millis: &str) -> Result<Option<String>, ApiError> {
     // -1 does not parse as a duration. It keeps everything, so it needs no warning.
-    let Ok(asked) = millis.trim().parse().map(Duration::from_millis) else {
+    let Ok(requested) = millis.trim().parse().map(Duration::from_millis) else {
         return Ok(None);
     };
     let operations = call.cluster.client.describe_operations(false).await?;
-    let Some(window) = ShorterWindow::of(&operations, asked) else {
+    let Some(window) = ShorterWindow::of(&operations, requested) else {
         return Ok(None);
     };
     let start = window.start_ms(call.clock.wall().as_millis());

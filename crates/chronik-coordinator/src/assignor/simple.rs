@@ -14,7 +14,8 @@ pub(crate) fn assign(input: &Input<'_>) -> Vec<Partitions> {
     }
     for (topics, members) in input.subscriptions.iter().zip(&subscribers) {
         let topics = topics.iter().map(|index| input.topics[*index]);
-        let partitions = topics.flat_map(|it| (0..it.partitions).map(move |n| it.partition(n)));
+        let partitions =
+            topics.flat_map(|topic| (0..topic.partitions).map(move |n| topic.partition(n)));
         divide(
             input,
             &partitions.collect::<Vec<_>>(),

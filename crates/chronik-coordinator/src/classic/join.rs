@@ -13,8 +13,8 @@ use chronik_protocol::generated::join_group_response::JoinGroupResponseMember;
 use chronik_types::ErrorCode;
 
 use super::{
-    ClassicGroup, ClassicState, Pending, answer_join, answer_sync, client_reason, join_error,
-    sync_error,
+    ClassicGroup, ClassicState, Pending, client_reason, join_error, respond_to_join,
+    respond_to_sync, sync_error,
 };
 use crate::classic::member::{
     MEMBER_EXTRA, Member, Parked, detached, join_weight, new_id, pending_weight,
@@ -73,7 +73,7 @@ impl ClassicGroup {
         let known = join.member.as_ref().and_then(|id| self.members.get(id));
         let (charged, is_joining) = known.map_or((0, false), |m| (m.charged, m.join.is_some()));
         let max = shared.settings.group_size_max;
-        let has_room = match self.state {
+        let has_capacity = match self.state {
             ClassicState::Empty => true,
             ClassicState::PreparingRebalance => is_joining || self.joining < max,
             ClassicState::CompletingRebalance | ClassicState::Stable => {
@@ -81,7 +81,7 @@ impl ClassicGroup {
             }
         };
         let full = Err(ErrorCode::GroupMaxSizeReached);
-        if !has_room {
+        if !has_capacity {
             if let Some(id) = &join.member
                 && self.drop_member(shared, id).is_some()
             {
@@ -101,7 +101,7 @@ impl ClassicGroup {
             return full;
         }
         let fits = match known {
-            Some(_) => weight <= charged || shared.charge.fits_known(weight - charged),
+            Some(_) => weight <= charged || shared.charge.fits_for_existing(weight - charged),
             None => shared.charge.fits(weight + MEMBER_EXTRA),
         };
         if !fits {
@@ -257,7 +257,7 @@ impl ClassicGroup {
         self.joining += usize::from(earlier.is_none());
         // A second JoinGroup means that the client has abandoned the first.
         let reply = join_error(ErrorCode::RebalanceInProgress, Some(id));
-        answer_join(shared, earlier, reply);
+        respond_to_join(shared, earlier, reply);
     }
 
     fn set_protocols(&mut self, shared: &mut Shared, id: &Str, join: &JoinGroup) {
@@ -329,8 +329,8 @@ impl ClassicGroup {
             return;
         };
         let fenced = ErrorCode::FencedInstanceId;
-        answer_join(shared, before.join, join_error(fenced, Some(old)));
-        answer_sync(shared, before.sync, sync_error(fenced), After::Now);
+        respond_to_join(shared, before.join, join_error(fenced, Some(old)));
+        respond_to_sync(shared, before.sync, sync_error(fenced), After::Now);
         // The new member starts without an assignment. In a stable group, the replay of the replacement's record
         // restores it.
         self.insert(shared, Member::from_join(new.clone(), join));

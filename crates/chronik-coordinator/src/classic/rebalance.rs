@@ -7,7 +7,7 @@ use bytes::Bytes;
 use chronik_protocol::Str;
 use chronik_types::{CollectBTree, ErrorCode, REBALANCE_STARTED};
 
-use super::{ClassicGroup, ClassicState, JoinPhase, answer_join, answer_sync, sync_error};
+use super::{ClassicGroup, ClassicState, JoinPhase, respond_to_join, respond_to_sync, sync_error};
 use crate::clock::Now;
 use crate::deadlines::Kind;
 use crate::decision::After;
@@ -168,7 +168,7 @@ impl ClassicGroup {
             });
             if waits.is_some() {
                 let reply = self.join_response(&id, is_leader);
-                answer_join(shared, waits, reply);
+                respond_to_join(shared, waits, reply);
             }
             self.renew_session(shared, now, &id);
         }
@@ -246,7 +246,7 @@ impl ClassicGroup {
             let waits = member.sync.take();
             self.charge(shared, &id);
             if waits.is_some() {
-                answer_sync(shared, waits, sync_error(error), After::Now);
+                respond_to_sync(shared, waits, sync_error(error), After::Now);
                 self.renew_session(shared, now, &id);
             }
         }

@@ -7,7 +7,7 @@ use chronik_protocol::generated::{HeartbeatResponse, SyncGroupResponse};
 use chronik_types::{CollectBTree, ErrorCode};
 
 use super::join::park;
-use super::{ClassicGroup, ClassicState, answer_sync, sync_error};
+use super::{ClassicGroup, ClassicState, respond_to_sync, sync_error};
 use crate::clock::Now;
 use crate::deadlines::Kind;
 use crate::decision::{After, AppendFailed, Ticket};
@@ -29,7 +29,7 @@ impl ClassicGroup {
             Ok(()) => match self.state {
                 ClassicState::CompletingRebalance => return self.park_sync(shared, sync, ticket),
                 ClassicState::Stable => {
-                    self.answer_stable(shared, now, sync, ticket);
+                    self.sync_stable_group(shared, now, sync, ticket);
                     return false;
                 }
                 ClassicState::Empty => ErrorCode::UnknownMemberId,
@@ -61,7 +61,7 @@ impl ClassicGroup {
         };
         let earlier = member.sync.replace(parked);
         let again = sync_error(ErrorCode::RebalanceInProgress);
-        answer_sync(shared, earlier, again, After::Now);
+        respond_to_sync(shared, earlier, again, After::Now);
         self.unsynced.remove(&sync.member);
         if self.leader.as_ref() != Some(&sync.member) {
             return false;
@@ -75,7 +75,7 @@ impl ClassicGroup {
         };
         let bytes = bytes(&assignments);
         if shared.held_bytes + bytes > shared.settings.held_bytes_max
-            || !shared.charge.fits_known(bytes)
+            || !shared.charge.fits_for_existing(bytes)
         {
             shared.refuse_records();
         } else {
@@ -85,7 +85,13 @@ impl ClassicGroup {
         true
     }
 
-    fn answer_stable(&mut self, shared: &mut Shared, now: Now, sync: &SyncGroup, ticket: Ticket) {
+    fn sync_stable_group(
+        &mut self,
+        shared: &mut Shared,
+        now: Now,
+        sync: &SyncGroup,
+        ticket: Ticket,
+    ) {
         self.unsynced.remove(&sync.member);
         self.clear_sync_deadline_if_done();
         self.renew_session(shared, now, &sync.member);
@@ -136,7 +142,7 @@ impl ClassicGroup {
             let (waits, assignment) = (member.sync.take(), member.assignment.clone());
             if waits.is_some() {
                 let reply = self.sync_response(assignment);
-                answer_sync(shared, waits, reply, After::Commit);
+                respond_to_sync(shared, waits, reply, After::Commit);
                 self.renew_session(shared, now, &id);
             }
         }
@@ -175,10 +181,10 @@ impl ClassicGroup {
         now: Now,
         heartbeat: &Heartbeat,
     ) -> HeartbeatResponse {
-        let answer = self
+        let checked = self
             .check_member(&heartbeat.member, heartbeat.instance.as_ref())
             .and_then(|()| self.check_generation(heartbeat.generation));
-        let error = match (answer, self.state) {
+        let error = match (checked, self.state) {
             (Err(error), _) => error,
             (Ok(()), ClassicState::Empty) => ErrorCode::UnknownMemberId,
             (Ok(()), ClassicState::PreparingRebalance) => {

@@ -122,7 +122,7 @@ impl ClassicGroup {
             ClassicState::PreparingRebalance
             | ClassicState::CompletingRebalance
             | ClassicState::Stable => {
-                if self.is_of_consumers() {
+                if self.has_consumer_protocol_type() {
                     Ok(())
                 } else {
                     Err(ErrorCode::NonEmptyGroup)

@@ -42,7 +42,8 @@ impl ConsumerGroup {
         ticket: Ticket,
     ) -> Outcome {
         let (response, mut outcome) = self.draft(shared, now, |draft| draft.classic_join(join));
-        let response = response.unwrap_or_else(|it| join_error(it.code, join.member.as_ref()));
+        let response =
+            response.unwrap_or_else(|refusal| join_error(refusal.code, join.member.as_ref()));
         outcome.extra.response = Some((ticket, Reply::JoinGroup(response)));
         outcome
     }
@@ -139,7 +140,10 @@ impl ConsumerGroup {
             Ok(members)
         });
         let response = LeaveGroupResponse {
-            error_code: members.as_ref().err().map_or(0, |it| it.code.code()),
+            error_code: members
+                .as_ref()
+                .err()
+                .map_or(0, |refusal| refusal.code.code()),
             members: members.unwrap_or_default(),
             ..LeaveGroupResponse::default()
         };
@@ -246,9 +250,16 @@ impl State {
 
     /// The first of `protocols` that all classic members support.
     pub(super) fn common_protocol<'a>(&self, protocols: &'a [Protocol]) -> Option<&'a Str> {
-        let mut common: BTreeSet<&Str> = protocols.iter().map(|it| &it.name).collect_btree();
-        for classic in self.members.values().filter_map(|it| it.classic.as_ref()) {
-            let names = classic.protocols.iter().map(|it| &it.name);
+        let mut common: BTreeSet<&Str> = protocols
+            .iter()
+            .map(|protocol| &protocol.name)
+            .collect_btree();
+        for classic in self
+            .members
+            .values()
+            .filter_map(|member| member.classic.as_ref())
+        {
+            let names = classic.protocols.iter().map(|protocol| &protocol.name);
             common = names.filter(|name| common.contains(name)).collect_btree();
         }
         let mut names = protocols.iter().map(|protocol| &protocol.name);
@@ -257,9 +268,12 @@ impl State {
 
     /// A member's partitions in the classic consumer's encoding, in the version of its subscription.
     pub(super) fn encode_assignment(&self, cluster: &dyn ClusterMetadata, id: &Str) -> Bytes {
-        let classic = self.members.get(id).and_then(|it| it.classic.as_ref());
+        let classic = self
+            .members
+            .get(id)
+            .and_then(|member| member.classic.as_ref());
         let subscribed =
-            classic.and_then(|it| subscription(it.protocols.first()?.metadata.clone()));
+            classic.and_then(|classic| subscription(classic.protocols.first()?.metadata.clone()));
         let version = subscribed.map_or(0, |(version, _)| version);
         let topics = by_topic(self.current(id).assigned.keys()).into_iter();
         let topics = topics.filter_map(|(topic, partitions)| {
@@ -285,6 +299,7 @@ pub(super) fn owned_partitions(
     subscription: &ConsumerProtocolSubscription,
 ) -> Vec<(TopicId, Vec<i32>)> {
     let topics = subscription.owned_partitions.iter();
-    let topics = topics.filter_map(|it| Some((cluster.topic(&it.topic)?.0, it.partitions.clone())));
+    let topics =
+        topics.filter_map(|owned| Some((cluster.topic(&owned.topic)?.0, owned.partitions.clone())));
     topics.collect()
 }

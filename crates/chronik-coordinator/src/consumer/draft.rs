@@ -119,7 +119,11 @@ impl Draft<'_> {
 
     /// Removes a member, which releases its partitions. `what` completes "member X ...".
     pub(super) fn remove_member(&mut self, id: &Str, what: &str) {
-        let pattern = self.state.members.get(id).and_then(|it| it.pattern.clone());
+        let pattern = self
+            .state
+            .members
+            .get(id)
+            .and_then(|member| member.pattern.clone());
         self.delete_member(id, what);
         self.drop_pattern_if_unused(pattern);
     }

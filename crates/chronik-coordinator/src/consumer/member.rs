@@ -47,7 +47,9 @@ impl Member {
 
 impl ClassicMember {
     pub(crate) fn protocol(&self, name: &Str) -> Option<&Protocol> {
-        self.protocols.iter().find(|it| it.name == *name)
+        self.protocols
+            .iter()
+            .find(|protocol| protocol.name == *name)
     }
 }
 

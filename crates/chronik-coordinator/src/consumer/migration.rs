@@ -45,7 +45,7 @@ impl Draft<'_> {
         if !self.shared.settings.may_upgrade {
             return Err("online upgrade is disabled");
         }
-        if !group.is_of_consumers() {
+        if !group.has_consumer_protocol_type() {
             return Err("the group does not use the consumer embedded protocol");
         }
         if group.members().len() > self.shared.settings.consumer_group_size_max {
@@ -89,7 +89,7 @@ impl Draft<'_> {
         member: &classic::Member,
     ) -> Result<(Member, ByTopic), &'static str> {
         let mut protocols = member.protocols.iter();
-        let chosen = protocols.find(|it| Some(&it.name) == group.protocol.as_ref());
+        let chosen = protocols.find(|protocol| Some(&protocol.name) == group.protocol.as_ref());
         let chosen = chosen.or_else(|| member.protocols.first());
         let subscribed = chosen.and_then(|protocol| subscription(protocol.metadata.clone()));
         let (_, subscribed) = subscribed.ok_or(MALFORMED)?;
@@ -122,7 +122,8 @@ impl Draft<'_> {
         }
         let topics = assignment.assigned_partitions.into_iter();
         let cluster = &self.shared.cluster;
-        let topics = topics.filter_map(|it| Some((cluster.topic(&it.topic)?.0, it.partitions)));
+        let topics = topics
+            .filter_map(|assigned| Some((cluster.topic(&assigned.topic)?.0, assigned.partitions)));
         Ok(topics.collect())
     }
 }

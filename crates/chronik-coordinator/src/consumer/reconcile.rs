@@ -79,10 +79,17 @@ impl State {
         };
         let is_subscribed = |name: &str| {
             let mut lists = [&member.topics[..], self.matches_of(member)].into_iter();
-            lists.any(|list| list.binary_search_by(|it| it.as_str().cmp(name)).is_ok())
+            lists.any(|list| {
+                list.binary_search_by(|topic| topic.as_str().cmp(name))
+                    .is_ok()
+            })
         };
         let target = target.iter().copied();
-        let kept = target.filter(|it| cluster.topic_name(it.topic).is_some_and(is_subscribed));
+        let kept = target.filter(|partition| {
+            cluster
+                .topic_name(partition.topic)
+                .is_some_and(is_subscribed)
+        });
         kept.collect_btree()
     }
 

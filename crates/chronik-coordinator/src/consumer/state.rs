@@ -94,7 +94,7 @@ impl State {
         let matches = member
             .pattern
             .as_ref()
-            .and_then(|it| self.patterns().get(it));
+            .and_then(|pattern| self.patterns().get(pattern));
         matches.map_or(&[], |matches| &matches.topics)
     }
 

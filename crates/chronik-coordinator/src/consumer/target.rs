@@ -53,7 +53,10 @@ impl State {
     /// The assignor that most members request. A tie goes to the first in `configured`.
     pub(super) fn assignor(&self, configured: &[Assignor]) -> Assignor {
         let votes = |assignor: &Assignor| {
-            let named = self.members.values().filter_map(|it| it.assignor.as_ref());
+            let named = self
+                .members
+                .values()
+                .filter_map(|member| member.assignor.as_ref());
             named.filter(|name| **name == assignor.name()).count()
         };
         let winner = configured.iter().copied().rev().max_by_key(votes);
@@ -64,7 +67,10 @@ impl State {
     /// computes it differently causes one rebalance.
     pub(super) fn topics_hash(&self, cluster: &dyn ClusterMetadata) -> i64 {
         let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-        for (id, partitions) in self.subscribed_topics().filter_map(|it| cluster.topic(it)) {
+        for (id, partitions) in self
+            .subscribed_topics()
+            .filter_map(|name| cluster.topic(name))
+        {
             let (id, count) = (*id.get().as_bytes(), (partitions as u64).to_be_bytes());
             for byte in id.into_iter().chain(count) {
                 hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
@@ -102,11 +108,14 @@ impl State {
                 previous: self.target(id),
             });
         }
-        let topics = subscriptions.iter().flatten().map(|it| (it.id, *it));
+        let topics = subscriptions
+            .iter()
+            .flatten()
+            .map(|topic| (topic.id, *topic));
         let topics: BTreeMap<_, Topic> = topics.collect_btree();
         let topics: Vec<Topic> = topics.into_values().collect();
         let subscriptions = subscriptions.iter().map(|subscribed| {
-            let index = |topic: &Topic| topics.partition_point(|it| it.id < topic.id);
+            let index = |topic: &Topic| topics.partition_point(|other| other.id < topic.id);
             let mut indexes: Vec<usize> = subscribed.iter().map(index).collect();
             indexes.sort_unstable();
             indexes.dedup();

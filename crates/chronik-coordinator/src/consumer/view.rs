@@ -15,7 +15,10 @@ impl ConsumerGroup {
         let members = self.state.members.iter().map(|(id, member)| {
             let current = self.state.current(id);
             // A member still reads the partitions that it is revoking (KAFKA-20431).
-            let held: Partitions = current.held().map(|(it, _)| *it).collect_btree();
+            let held: Partitions = current
+                .held()
+                .map(|(partition, _)| *partition)
+                .collect_btree();
             Member {
                 member_id: id.clone(),
                 instance_id: member.instance.clone(),

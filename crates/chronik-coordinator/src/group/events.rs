@@ -98,10 +98,10 @@ impl Events {
     fn first_to_evict(&self) -> usize {
         const STARTS_KEPT: usize = 10;
         let is_start = |event: &GroupEvent| event.what.starts_with(REBALANCE_STARTED);
-        if self.iter().filter(|it| is_start(it)).count() > STARTS_KEPT {
+        if self.iter().filter(|event| is_start(event)).count() > STARTS_KEPT {
             return 0;
         }
-        self.iter().position(|it| !is_start(it)).unwrap_or(0)
+        self.iter().position(|event| !is_start(event)).unwrap_or(0)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &GroupEvent> {

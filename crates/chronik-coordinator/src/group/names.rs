@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_nobody_uses_any_more_is_dropped() {
+    fn an_unused_name_is_dropped() {
         let mut names = Names::new(Seeded(1));
         let kept = names.intern("kept");
         for i in 0..5000 {

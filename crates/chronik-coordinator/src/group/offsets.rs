@@ -55,7 +55,7 @@ impl Committed {
     }
 
     /// Whether the offset was committed for another topic with the same name.
-    pub(crate) fn is_of_another(&self, topic: Option<TopicId>) -> bool {
+    pub(crate) fn is_for_other_topic(&self, topic: Option<TopicId>) -> bool {
         matches!((self.topic_id, topic), (Some(ours), Some(theirs)) if ours != theirs)
     }
 }
@@ -273,7 +273,7 @@ mod tests {
     use crate::group::names::Seeded;
 
     #[test]
-    fn an_offset_is_small_and_comes_back_as_it_was() {
+    fn a_packed_offset_is_small_and_round_trips() {
         assert!(size_of::<Packed>() <= 32);
         let mut names = Names::new(Seeded(0));
         let mut offsets = GroupOffsets::default();

@@ -145,7 +145,7 @@ pub struct OffsetCommit {
     pub retention: Option<Duration>,
     /// Whether the request version supports member epochs (v9). If so, a commit with a generation to a group that does
     /// not exist gets GROUP_ID_NOT_FOUND instead of ILLEGAL_GENERATION.
-    pub tells_group_not_found: bool,
+    pub supports_member_epochs: bool,
     /// The offsets to commit, by topic.
     pub topics: Vec<CommitTopic>,
 }
@@ -352,7 +352,7 @@ impl OffsetCommit {
             retention: u64::try_from(request.retention_time_ms)
                 .ok()
                 .map(Duration::from_millis),
-            tells_group_not_found: version >= 9,
+            supports_member_epochs: version >= 9,
             topics: topics.collect(),
         }
     }

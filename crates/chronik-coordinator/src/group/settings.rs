@@ -39,7 +39,7 @@ pub struct Settings {
     pub held_bytes_max: usize,
     /// The memory budget that all group shards of the node share. It covers members, ids, offsets with their metadata,
     /// and events.
-    pub room: Arc<CoordinatorMemory>,
+    pub memory_budget: Arc<CoordinatorMemory>,
     /// The maximum number of members of one group that have an id but have not joined with it yet.
     pub pending_members_max: usize,
     /// The maximum number of groups in the shard.
@@ -50,7 +50,7 @@ pub struct Settings {
     /// records are built. It should not exceed the partition's `max.message.bytes`.
     pub batch_bytes_max: usize,
     /// The maximum size of the OffsetFetch response for one group, measured in memory before it is encoded.
-    pub answer_bytes_max: usize,
+    pub response_bytes_max: usize,
     /// The seed for hashing group ids, so that clients cannot choose ids that collide. It is random on a real node, and
     /// derived from the run's seed in a simulation.
     pub hash_seed: u64,
@@ -74,12 +74,12 @@ impl Default for Settings {
             offsets_retention: Duration::from_secs(10_080 * 60),
             offsets_retention_check_interval: Duration::from_secs(600),
             held_bytes_max: 64 << 20,
-            room: Arc::new(CoordinatorMemory::new(usize::MAX)),
+            memory_budget: Arc::new(CoordinatorMemory::new(usize::MAX)),
             pending_members_max: 10_000,
             groups_max: 200_000,
             offsets_max: 4_000_000,
             batch_bytes_max: 1_048_588,
-            answer_bytes_max: 64 << 20,
+            response_bytes_max: 64 << 20,
             hash_seed: 0,
         }
     }

@@ -44,7 +44,7 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(settings: Settings) -> Self {
         Self {
-            charge: Charge::new(settings.room.clone()),
+            charge: Charge::new(settings.memory_budget.clone()),
             settings,
             cluster: Arc::new(NoMetadata),
             deadlines: Deadlines::default(),
@@ -146,7 +146,7 @@ impl Shared {
                 self.charge.fits(growth + own)
                     && self.held_bytes + growth <= self.settings.held_bytes_max
             }
-            None => growth == 0 || self.charge.fits_known(growth),
+            None => growth == 0 || self.charge.fits_for_existing(growth),
         };
         if fits {
             return Ok(());

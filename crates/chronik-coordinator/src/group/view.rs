@@ -97,7 +97,7 @@ pub struct MemberView {
 
 /// A group with its subscribed topics and its expiry time.
 #[derive(Clone, PartialEq, Debug)]
-pub struct GroupReading {
+pub struct GroupSubscriptionView {
     /// The group's members, offsets and events.
     pub view: GroupView,
     /// The subscribed topics. If the coordinator computes the assignment, only topics for which the group has offsets

@@ -23,7 +23,7 @@ impl<T: GroupType> Membership<T> {
         let id = commit.member.as_ref().ok_or(ErrorCode::UnknownMemberId)?;
         self.state.check_member(id, None)?;
         let has_generation = is_transactional || self.state.is_classic(id);
-        if !has_generation && !commit.tells_group_not_found {
+        if !has_generation && !commit.supports_member_epochs {
             return Err(ErrorCode::UnsupportedVersion);
         }
         let current = self.state.current(id);
@@ -35,11 +35,11 @@ impl<T: GroupType> Membership<T> {
         };
         let is_valid = commit.generation.is_some_and(|epoch| {
             epoch == current.epoch
-                || epoch < current.epoch && commit.topics.iter().all(|it| was_held(it, epoch))
+                || epoch < current.epoch && commit.topics.iter().all(|topic| was_held(topic, epoch))
         });
         match (
             is_valid,
-            self.state.is_classic(id) || !commit.tells_group_not_found,
+            self.state.is_classic(id) || !commit.supports_member_epochs,
         ) {
             (true, _) => Ok(()),
             (false, true) => Err(ErrorCode::IllegalGeneration),

@@ -83,7 +83,10 @@ impl<T: GroupType> Draft<'_, T> {
 
     fn roll_back(mut self) -> Outcome<T::Outcome> {
         self.outcome.has_records = !self.undo.is_empty();
-        let was_assigned = self.undo.iter().any(|it| matches!(it, Change::Current(..)));
+        let was_assigned = self
+            .undo
+            .iter()
+            .any(|change| matches!(change, Change::Current(..)));
         if was_assigned && self.state.group_state() == GroupState::Stable {
             let members = self.state.members.len();
             let event = format!("stable: all {members} members have their assignment");

@@ -92,7 +92,12 @@ impl<T: GroupType> State<T> {
             Change::GroupEpoch(new) => Change::GroupEpoch(replace(&mut self.group_epoch, new)),
             Change::TargetEpoch(new) => Change::TargetEpoch(replace(&mut self.target_epoch, new)),
             Change::Member(id, new) => {
-                let (id, old) = swap(&mut self.members, &id, new.map(|it| *it), Str::detached);
+                let (id, old) = swap(
+                    &mut self.members,
+                    &id,
+                    new.map(|member| *member),
+                    Str::detached,
+                );
                 let entry = |member: &T::Member| Some((T::instance(member)?.clone(), id.clone()));
                 if let Some(entry) = old.as_ref().and_then(entry) {
                     self.instances.remove(&entry);

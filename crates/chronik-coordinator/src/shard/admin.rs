@@ -87,7 +87,7 @@ impl GroupShard {
             if let Some(group) = self.groups.get(&job.group) {
                 let (old, mixed) = self.partitions_to_expunge(group, job);
                 is_blocked = !mixed.is_empty();
-                let mut keeping = group.keeping_record(now);
+                let mut keeping = group.keep_alive_record(now);
                 for partition in old.into_iter().take(TOMBSTONES_MAX) {
                     if let Some(record) = keeping.take() {
                         self.shared.record_if_it_fits(record);
@@ -140,17 +140,17 @@ impl GroupShard {
     }
 
     pub(super) fn list(&mut self, filter: &ListGroups, ticket: Ticket) -> Step {
-        let lets = |names: &[Str], name: &str| {
+        let allows = |names: &[Str], name: &str| {
             names.is_empty() || names.iter().any(|n| n.eq_ignore_ascii_case(name))
         };
         // Evaluate the filters once, not for each group.
         let states = GroupState::ALL.into_iter();
         let states: Vec<_> = states
-            .filter(|s| lets(&filter.states, s.as_str()))
+            .filter(|s| allows(&filter.states, s.as_str()))
             .collect();
         let types = GroupProtocol::ALL.map(GroupProtocol::name).into_iter();
         let types = types.chain([classic::GROUP_TYPE]);
-        let types: Vec<_> = types.filter(|name| lets(&filter.types, name)).collect();
+        let types: Vec<_> = types.filter(|name| allows(&filter.types, name)).collect();
         let groups = self
             .groups
             .values()

@@ -87,9 +87,9 @@ impl GroupShard {
         is_transactional: bool,
     ) -> Result<(), ErrorCode> {
         let settings = &self.shared.settings;
-        let asked: usize = commit.topics.iter().map(|t| t.partitions.len()).sum();
+        let requested: usize = commit.topics.iter().map(|t| t.partitions.len()).sum();
         let pending = self.shared.pending_offsets.len();
-        if self.offsets + pending + asked > settings.offsets_max {
+        if self.offsets + pending + requested > settings.offsets_max {
             // At the limit, existing offsets may still be committed again. Only new ones count.
             let group = self.groups.get(&commit.group);
             let new = |t: &CommitTopic| {
@@ -107,15 +107,15 @@ impl GroupShard {
             return Err(ErrorCode::InvalidCommitOffsetSize);
         }
         // A transaction that replaces existing offsets must still commit when the budget is full.
-        if is_transactional && !self.shared.charge.fits_known(pending_growth(commit)) {
+        if is_transactional && !self.shared.charge.fits_for_existing(pending_growth(commit)) {
             return Err(ErrorCode::InvalidCommitOffsetSize);
         }
-        let has_room = self.groups.len() < settings.groups_max;
+        let can_add_group = self.groups.len() < settings.groups_max;
         match self.groups.get_mut(&commit.group) {
             Some(group) => group.check_commit(&mut self.shared, now, commit, is_transactional),
-            None if commit.generation.is_none() && has_room => Ok(()),
+            None if commit.generation.is_none() && can_add_group => Ok(()),
             None if commit.generation.is_none() => Err(ErrorCode::InvalidCommitOffsetSize),
-            None if commit.tells_group_not_found => Err(ErrorCode::GroupIdNotFound),
+            None if commit.supports_member_epochs => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
         }
     }
@@ -192,7 +192,7 @@ impl GroupShard {
     }
 
     pub(super) fn fetch(&mut self, fetch: OffsetFetch, ticket: Ticket) -> Step {
-        let bytes_max = self.shared.settings.answer_bytes_max;
+        let bytes_max = self.shared.settings.response_bytes_max;
         let group = self.groups.get(&fetch.group);
         let checked = group.map_or(Ok(()), |group| group.check_fetch(&fetch));
         let fetched = checked.and_then(|()| match (&fetch.topics, group.map(|g| &g.offsets)) {
@@ -255,7 +255,7 @@ impl GroupShard {
         let group = self.groups.get(&delete.group);
         let group = group.ok_or(ErrorCode::GroupIdNotFound)?;
         group.check_offset_delete()?;
-        let mut keeping = group.keeping_record(now);
+        let mut keeping = group.keep_alive_record(now);
         let mut topics = Vec::new();
         for topic in &delete.topics {
             let error = match group.is_subscribed_to(&topic.name) {
@@ -263,8 +263,8 @@ impl GroupShard {
                 false => ErrorCode::None,
             };
             let mut seen = BTreeSet::new();
-            let asked = topic.partitions.iter().filter(|p| seen.insert(**p));
-            for partition in asked {
+            let requested = topic.partitions.iter().filter(|p| seen.insert(**p));
+            for partition in requested {
                 let pending = &self.shared.pending_offsets;
                 let known = group.offsets.has(&topic.name, *partition)
                     || pending.has(&delete.group, &topic.name, *partition);
@@ -324,10 +324,10 @@ fn fetch_topics(
     let each = topics.iter().map(|topic| {
         take(&mut left, size_of::<OffsetFetchResponseTopics>())?;
         let mut seen = BTreeSet::new();
-        let asked = topic.partitions.iter().filter(|p| seen.insert(**p));
-        let partitions = asked.map(|partition| {
+        let requested = topic.partitions.iter().filter(|p| seen.insert(**p));
+        let partitions = requested.map(|partition| {
             let committed = offsets.and_then(|offsets| offsets.get(&topic.name, *partition));
-            let committed = committed.filter(|c| !c.is_of_another(topic.topic_id));
+            let committed = committed.filter(|c| !c.is_for_other_topic(topic.topic_id));
             fetched(*partition, committed.as_ref(), &mut left)
         });
         Ok(OffsetFetchResponseTopics {

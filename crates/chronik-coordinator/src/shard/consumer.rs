@@ -132,14 +132,17 @@ impl GroupShard {
         };
         let mut seen = BTreeSet::new();
         let ids = ids.iter().filter(|id| seen.insert(*id));
-        let groups =
-            ids.map(
-                |id| match self.groups.get_mut(id).map(|it| it.members_of(protocol)) {
-                    Some(Some(group)) => group.describe(&self.shared),
-                    Some(None) => not_found(id, &format!("is not a {} group", protocol.name())),
-                    None => not_found(id, "not found"),
-                },
-            );
+        let groups = ids.map(|id| {
+            match self
+                .groups
+                .get_mut(id)
+                .map(|group| group.members_of(protocol))
+            {
+                Some(Some(group)) => group.describe(&self.shared),
+                Some(None) => not_found(id, &format!("is not a {} group", protocol.name())),
+                None => not_found(id, "not found"),
+            }
+        });
         let reply = Reply::DescribeConsumerGroups(groups.collect());
         self.shared.answer(ticket, reply, After::Commit);
         Step::Nothing

@@ -110,14 +110,13 @@ impl Group {
         }
         self.start_timers(shared, now);
         let interval = shared.settings.offsets_retention_check_interval;
-        let wait =
-            now.grace(interval) + self.share_of(shared, interval.min(FIRST_EXPIRY_CHECK_MAX));
+        let wait = now.grace(interval) + self.jitter(shared, interval.min(FIRST_EXPIRY_CHECK_MAX));
         shared.arm(&self.id, Kind::Expiry, now.instant + wait);
     }
 
     /// Returns a fraction of `interval` that depends on the group id, so that the periodic work of groups is spread
     /// over time.
-    fn share_of(&self, shared: &Shared, interval: Duration) -> Duration {
+    fn jitter(&self, shared: &Shared, interval: Duration) -> Duration {
         const PARTS: u32 = 1 << 16;
         let hash = Seeded(shared.settings.hash_seed).hash_one(self.id.as_bytes());
         let part = u32::try_from(hash % u64::from(PARTS)).unwrap_or(0);

@@ -27,7 +27,7 @@ impl GroupShard {
         request: ShareRequest,
         ticket: Ticket,
     ) -> Step {
-        let has_room = self.groups.len() < self.shared.settings.groups_max;
+        let is_below_group_limit = self.groups.len() < self.shared.settings.groups_max;
         let shared = &mut self.shared;
         let group = match self.groups.get(&id).map(|group| &group.kind) {
             Some(GroupKind::Share(group)) => Ok(Some(group)),
@@ -52,8 +52,8 @@ impl GroupShard {
             ShareRequest::Reset(offsets) => Reply::ShareOffsets(group.and_then(|group| {
                 let bytes = group_weight(&id) + 256 * offsets.len();
                 let fits = match group {
-                    Some(_) => shared.charge.fits_known(bytes),
-                    None => has_room && shared.charge.fits(bytes),
+                    Some(_) => shared.charge.fits_for_existing(bytes),
+                    None => is_below_group_limit && shared.charge.fits(bytes),
                 };
                 if !fits {
                     let message = "The coordinator's memory for groups is used up.";

@@ -320,8 +320,8 @@ impl Delivery {
                 !is_acquired || run.count > 0,
                 "the delivery of {first} is not counted"
             );
-            let is_joinable =
-                previous.is_some_and(|it| it.count == run.count && it.state == run.state);
+            let is_joinable = previous
+                .is_some_and(|before| before.count == run.count && before.state == run.state);
             assert!(!is_joinable, "the run at {first} continues the one before");
             assert!(
                 previous.is_some() || !run.is_finished(),
@@ -381,7 +381,11 @@ impl Delivery {
 
     /// Moves the start past the finished runs.
     fn advance_start(&mut self) {
-        while let Some(first) = self.runs.first_entry().filter(|it| it.get().is_finished()) {
+        while let Some(first) = self
+            .runs
+            .first_entry()
+            .filter(|entry| entry.get().is_finished())
+        {
             self.start = first.remove().end;
         }
     }

@@ -50,10 +50,11 @@ pub(crate) fn read(
         }
         TargetEpochKey::RECORD_TYPE => {
             let key = TargetEpochKey::decode(key, 0)?;
-            let value = read_value(record_type, value)?.map(|it: TargetEpochValue| TargetEpoch {
-                epoch: it.assignment_epoch,
-                at: Timestamp::from_millis(it.assignment_timestamp),
-            });
+            let value =
+                read_value(record_type, value)?.map(|target: TargetEpochValue| TargetEpoch {
+                    epoch: target.assignment_epoch,
+                    at: Timestamp::from_millis(target.assignment_timestamp),
+                });
             (key.group_id, Change::TargetEpoch(value))
         }
         MemberKey::RECORD_TYPE => {

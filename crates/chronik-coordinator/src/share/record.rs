@@ -47,7 +47,7 @@ pub(crate) fn read(
         Stored {
             snapshot,
             written_at,
-            initial_partitions: Some(value.initial_partitions).filter(|it| *it >= 0),
+            initial_partitions: Some(value.initial_partitions).filter(|count| *count >= 0),
         }
     });
     Ok((key.group_id, partition, value))

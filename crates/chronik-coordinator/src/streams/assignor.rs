@@ -60,7 +60,9 @@ pub(super) fn assign(
 /// Returns the stateful or the stateless tasks. They are sorted by partition, so that the tasks of a subtopology are
 /// spread over the members.
 fn tasks(groups: &[TaskGroup], is_stateful: bool) -> Vec<Task> {
-    let groups = groups.iter().filter(|it| it.is_stateful == is_stateful);
+    let groups = groups
+        .iter()
+        .filter(|group| group.is_stateful == is_stateful);
     let tasks = groups.flat_map(|group| {
         (0..).take(group.tasks).map(|partition| Task {
             subtopology: group.subtopology.clone(),
@@ -98,19 +100,25 @@ impl<'a> Plan<'a> {
             by_load: BTreeSet::new(),
             ranks: Vec::new(),
         };
-        for (index, it) in members.iter().enumerate() {
-            let process = plan.processes.entry(&it.member.process_id).or_default();
+        for (index, assignee) in members.iter().enumerate() {
+            let process = plan
+                .processes
+                .entry(&assignee.member.process_id)
+                .or_default();
             plan.ranks.push(process.len());
             plan.by_load.insert((0, process.len(), index));
             process.push(index);
-            let held = it.previous.iter().map(|(task, role)| match role {
+            let held = assignee.previous.iter().map(|(task, role)| match role {
                 Role::Active => (task, Claim::Active),
-                Role::Standby => (task, Claim::Standby(Reverse(it.offsets.get(task).copied()))),
+                Role::Standby => (
+                    task,
+                    Claim::Standby(Reverse(assignee.offsets.get(task).copied())),
+                ),
             });
-            let reported = it
+            let reported = assignee
                 .offsets
                 .iter()
-                .filter(|(task, _)| !it.previous.contains_key(task));
+                .filter(|(task, _)| !assignee.previous.contains_key(task));
             let reported = reported.map(|(task, offset)| (task, Claim::Reported(Reverse(*offset))));
             for (task, claim) in held.chain(reported) {
                 plan.claims.entry(task).or_default().insert((claim, index));
@@ -139,8 +147,8 @@ impl<'a> Plan<'a> {
     /// Returns the members that have a claim on the task, followed by all members of their processes, because the
     /// members of a process share a state directory.
     fn with_state(&self, task: &Task) -> impl Iterator<Item = usize> + Clone {
-        let claimants = self.claims(task).map(|it| it.1);
-        let others = claimants.clone().flat_map(|it| self.process_of(it));
+        let claimants = self.claims(task).map(|claim| claim.1);
+        let others = claimants.clone().flat_map(|member| self.process_of(member));
         claimants.chain(others)
     }
 
@@ -159,11 +167,11 @@ impl<'a> Plan<'a> {
         let mut claims = self.claims(task);
         match round {
             Round::Owner => claims
-                .take_while(|it| it.0 == Claim::Active)
-                .map(|it| it.1)
+                .take_while(|claim| claim.0 == Claim::Active)
+                .map(|claim| claim.1)
                 .find(fits),
             Round::Successor => {
-                let (_, best) = claims.find(|it| it.0 != Claim::Active)?;
+                let (_, best) = claims.find(|claim| claim.0 != Claim::Active)?;
                 [best].into_iter().chain(self.process_of(best)).find(fits)
             }
             Round::AnyWithState => self.with_state(task).find(fits),
@@ -174,28 +182,37 @@ impl<'a> Plan<'a> {
     fn assign_active(&mut self, tasks: &[Task], total: usize) {
         let (quota, extra) = (total / self.members.len(), total % self.members.len());
         let above = (0..self.members.len())
-            .filter(|it| self.load(*it) > quota)
+            .filter(|member| self.load(*member) > quota)
             .count();
         let mut extra = extra.saturating_sub(above);
         let mut left: Vec<&Task> = tasks.iter().collect();
         // An owner with too many tasks first gives up the tasks whose state is also on a member with too few tasks, and
         // then the tasks for which its own reported offset is lowest.
-        let mut owned: Vec<usize> = (0..self.members.len()).map(|it| self.load(it)).collect();
+        let mut owned: Vec<usize> = (0..self.members.len())
+            .map(|member| self.load(member))
+            .collect();
         for (claim, member) in tasks.iter().flat_map(|task| self.claims(task)) {
             owned[member] += usize::from(claim == Claim::Active);
         }
         left.sort_by_cached_key(|task| {
-            let mut others = self.claims(task).filter(|it| it.0 != Claim::Active);
-            let owner = self.claims(task).next().filter(|it| it.0 == Claim::Active);
-            let offset = owner.and_then(|it| self.members[it.1].offsets.get(*task).copied());
-            (others.any(|it| owned[it.1] < quota.max(1)), Reverse(offset))
+            let mut others = self.claims(task).filter(|claim| claim.0 != Claim::Active);
+            let owner = self
+                .claims(task)
+                .next()
+                .filter(|claim| claim.0 == Claim::Active);
+            let offset = owner.and_then(|claim| self.members[claim.1].offsets.get(*task).copied());
+            (
+                others.any(|claim| owned[claim.1] < quota.max(1)),
+                Reverse(offset),
+            )
         });
         // Only `extra` members may exceed the quota, and the previous owners come first.
         for round in [Round::Owner, Round::Successor, Round::AnyWithState] {
             for limit in [quota, quota + 1] {
                 left.retain(|task| {
-                    let fits = |it: &usize| {
-                        self.load(*it) < limit && (self.load(*it) < quota || extra > 0)
+                    let fits = |candidate: &usize| {
+                        self.load(*candidate) < limit
+                            && (self.load(*candidate) < quota || extra > 0)
                     };
                     let found = self.find_active(task, round, fits);
                     if let Some(member) = found {
@@ -238,18 +255,27 @@ impl<'a> Plan<'a> {
     /// Chooses a member for a standby replica of the task. If `quota` is given, the member must be below the quota and
     /// have the task's state.
     fn find_standby(&self, task: &Task, tags: &[Str], quota: Option<usize>) -> Option<usize> {
-        let holders = || self.holders[task].iter().map(|it| self.members[*it].member);
-        let is_elsewhere = |it: &usize| {
-            holders().all(|other| other.process_id != self.members[*it].member.process_id)
+        let holders = || {
+            self.holders[task]
+                .iter()
+                .map(|holder| self.members[*holder].member)
         };
-        let shared_tags = |it: &usize| {
-            let own = self.members[*it].member.client_tags.iter();
+        let is_elsewhere = |candidate: &usize| {
+            holders().all(|other| other.process_id != self.members[*candidate].member.process_id)
+        };
+        let shared_tags = |candidate: &usize| {
+            let own = self.members[*candidate].member.client_tags.iter();
             let own = own.filter(|tag| tags.contains(&tag.key));
             own.filter(|tag| holders().any(|other| other.client_tags.contains(tag)))
                 .count()
         };
         let mut best: Option<(usize, usize)> = None;
-        for member in self.by_load.iter().map(|it| it.2).filter(is_elsewhere) {
+        for member in self
+            .by_load
+            .iter()
+            .map(|entry| entry.2)
+            .filter(is_elsewhere)
+        {
             let shared = shared_tags(&member);
             if best.is_none_or(|(least, _)| shared < least) {
                 best = Some((shared, member));
@@ -263,6 +289,7 @@ impl<'a> Plan<'a> {
             return Some(member);
         };
         let mut candidates = self.with_state(task).filter(is_elsewhere);
-        candidates.find(|it| self.load(*it) < quota && shared_tags(it) == least)
+        candidates
+            .find(|candidate| self.load(*candidate) < quota && shared_tags(candidate) == least)
     }
 }

@@ -7,7 +7,7 @@ use chronik_protocol::Str;
 use chronik_types::{CollectBTree, ErrorCode};
 
 use super::layout::{Layout, Problem};
-use super::reconcile::Position;
+use super::reconcile::HeartbeatMember;
 use super::request::StreamsHeartbeat;
 use super::state::{Change, Current, Member, Role, Task, Tasks, Topology};
 use super::{Draft, Outcome, StreamsGroup};
@@ -52,7 +52,7 @@ impl Draft<'_> {
             false => id.clone(),
         };
         let topology = self.new_topology(beat, &old)?;
-        let new_layout = topology.map(|it| Layout::of(Some(it), &*self.shared.cluster));
+        let new_layout = topology.map(|topology| Layout::of(Some(topology), &*self.shared.cluster));
         let layout = new_layout.as_ref().unwrap_or(layout);
         if let Some(Problem::Invalid(message)) = &layout.problem {
             return Err(Refusal::new(ErrorCode::StreamsInvalidTopology, message));
@@ -80,7 +80,7 @@ impl Draft<'_> {
         if old != *id {
             self.delete_replaced(&old, id);
         }
-        if let Some(target) = target.filter(|it| it != self.state.target(id)) {
+        if let Some(target) = target.filter(|tasks| tasks != self.state.target(id)) {
             self.write(Change::Target(id.clone(), Some(target)));
         }
         if self.state.members.get(id) != Some(&member) {
@@ -140,7 +140,7 @@ impl Draft<'_> {
         member: &Member,
     ) -> Result<Option<Current>, Refusal> {
         let (before, stored) = (self.state.members.get(old), self.state.current(old));
-        let has_moved = before.is_some_and(|it| it.process_id != member.process_id);
+        let has_moved = before.is_some_and(|previous| previous.process_id != member.process_id);
         let released = match beat.is_join() && has_moved {
             // The member has moved to a process whose other members may hold its tasks. So it starts without tasks and
             // takes only the free ones.
@@ -157,7 +157,7 @@ impl Draft<'_> {
         {
             return Ok(None);
         }
-        let position = Position {
+        let position = HeartbeatMember {
             id: old,
             process: &member.process_id,
             current,
@@ -199,8 +199,8 @@ impl Draft<'_> {
 
 /// Whether a member has changed its process id or its tags, on which the assignment depends.
 fn affects_assignment(old: &Member, new: &Member) -> bool {
-    let tags = |it: &Member| -> BTreeSet<(Str, Str)> {
-        let tags = it.client_tags.iter();
+    let tags = |member: &Member| -> BTreeSet<(Str, Str)> {
+        let tags = member.client_tags.iter();
         tags.map(|tag| (tag.key.clone(), tag.value.clone()))
             .collect_btree()
     };

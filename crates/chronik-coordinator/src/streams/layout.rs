@@ -50,7 +50,7 @@ pub(super) struct Layout {
 impl Layout {
     pub(super) fn of(topology: Option<&Topology>, cluster: &dyn ClusterMetadata) -> Self {
         let mut layout = Self::default();
-        let subtopologies = topology.map_or(&[][..], |it| &it.value.subtopologies);
+        let subtopologies = topology.map_or(&[][..], |topology| &topology.value.subtopologies);
         layout.problem = layout.compute(subtopologies, cluster).err();
         layout
     }
@@ -61,7 +61,10 @@ impl Layout {
         cluster: &dyn ClusterMetadata,
     ) -> Result<(), Problem> {
         let mut missing = Vec::new();
-        for name in all.iter().flat_map(|it| &it.source_topics) {
+        for name in all
+            .iter()
+            .flat_map(|subtopology| &subtopology.source_topics)
+        {
             match cluster.topic(name) {
                 Some((_, partitions)) => drop(self.counts.insert(name.clone(), partitions)),
                 None => missing.push(name),
@@ -89,7 +92,7 @@ impl Layout {
                 is_stateful: !subtopology.state_changelog_topics.is_empty(),
             });
         }
-        if groups.iter().map(|it| it.tasks).sum::<usize>() > TASKS_MAX {
+        if groups.iter().map(|group| group.tasks).sum::<usize>() > TASKS_MAX {
             let message = format!("The topology has more than {TASKS_MAX} tasks.");
             return Err(Problem::IncorrectlyPartitioned(message));
         }
@@ -101,7 +104,9 @@ impl Layout {
     /// Computes the partition counts of repartition topics. A topic that declares no count gets the largest count of
     /// its upstream topics.
     fn count_repartition_topics(&mut self, all: &[Subtopology]) -> Result<(), Problem> {
-        let declared = all.iter().flat_map(|it| &it.repartition_source_topics);
+        let declared = all
+            .iter()
+            .flat_map(|subtopology| &subtopology.repartition_source_topics);
         for topic in declared.clone().filter(|topic| topic.partitions > 0) {
             let count = usize::try_from(topic.partitions).unwrap_or(0);
             self.counts.insert(topic.name.clone(), count);
@@ -158,8 +163,8 @@ impl Layout {
             );
             let fixed = internal
                 .clone()
-                .filter(|it| it.partitions > 0)
-                .map(|it| &it.name);
+                .filter(|topic| topic.partitions > 0)
+                .map(|topic| &topic.name);
             let fixed = at(&subtopology.source_topics, &group.source_topics).chain(fixed);
             let fixed: BTreeMap<&Str, usize> =
                 fixed.map(|name| (name, self.counts[name])).collect_btree();
@@ -174,10 +179,10 @@ impl Layout {
                     counts.collect::<Vec<_>>().join(", ")
                 )));
             }
-            let largest = internal.clone().map(|it| self.counts[&it.name]).max();
+            let largest = internal.clone().map(|topic| self.counts[&topic.name]).max();
             if let Some(count) = first.or(largest) {
                 self.counts
-                    .extend(internal.map(|it| (it.name.clone(), count)));
+                    .extend(internal.map(|topic| (topic.name.clone(), count)));
             }
         }
         Ok(())
@@ -188,13 +193,14 @@ impl Layout {
         all: &[Subtopology],
         cluster: &dyn ClusterMetadata,
     ) -> Result<(), Problem> {
-        let internal = all.iter().flat_map(|it| {
-            it.repartition_source_topics
+        let internal = all.iter().flat_map(|subtopology| {
+            subtopology
+                .repartition_source_topics
                 .iter()
-                .chain(&it.state_changelog_topics)
+                .chain(&subtopology.state_changelog_topics)
         });
         let internal: BTreeMap<&Str, &TopicInfo> =
-            internal.map(|it| (&it.name, it)).collect_btree();
+            internal.map(|topic| (&topic.name, topic)).collect_btree();
         let mut missing = Vec::new();
         for (name, topic) in internal {
             let partitions = self.counts[name];
@@ -208,11 +214,11 @@ impl Layout {
                 None => missing.push(InternalTopic {
                     name: name.clone(),
                     partitions,
-                    replication_factor: Some(topic.replication_factor).filter(|it| *it > 0),
+                    replication_factor: Some(topic.replication_factor).filter(|factor| *factor > 0),
                     configs: topic
                         .topic_configs
                         .iter()
-                        .map(|it| (it.key.clone(), it.value.clone()))
+                        .map(|config| (config.key.clone(), config.value.clone()))
                         .collect(),
                 }),
             }
@@ -220,7 +226,7 @@ impl Layout {
         if missing.is_empty() {
             return Ok(());
         }
-        let names = names(missing.iter().map(|it| &it.name).collect());
+        let names = names(missing.iter().map(|topic| &topic.name).collect());
         self.missing = missing;
         Err(Problem::MissingInternalTopics(format!(
             "Internal topics are missing: {names}"
@@ -234,13 +240,17 @@ pub(super) fn sources(subtopology: &Subtopology) -> impl Iterator<Item = &Str> {
     subtopology
         .source_topics
         .iter()
-        .chain(internal.map(|it| &it.name))
+        .chain(internal.map(|topic| &topic.name))
 }
 
 fn names(mut names: Vec<&Str>) -> String {
     names.sort_unstable();
     names.dedup();
-    let first: Vec<&str> = names.iter().take(NAMED_MAX).map(|it| it.as_str()).collect();
+    let first: Vec<&str> = names
+        .iter()
+        .take(NAMED_MAX)
+        .map(|name| name.as_str())
+        .collect();
     match names.len() - first.len() {
         0 => first.join(", "),
         more => format!("{} and {more} additional topics", first.join(", ")),

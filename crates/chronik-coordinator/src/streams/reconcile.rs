@@ -10,7 +10,7 @@ use chronik_protocol::Str;
 use super::state::{Current, Held, Role, State, Task, Tasks};
 
 /// The state of a member at the time of its heartbeat.
-pub(super) struct Position<'a> {
+pub(super) struct HeartbeatMember<'a> {
     /// The id under which the member's target and current assignments are stored.
     pub(super) id: &'a Str,
     pub(super) process: &'a Str,
@@ -21,7 +21,7 @@ pub(super) struct Position<'a> {
 
 impl State {
     /// Returns the member's next assignment, or `None` if it does not change.
-    pub(super) fn reconcile(&self, member: &Position<'_>) -> Option<Current> {
+    pub(super) fn reconcile(&self, member: &HeartbeatMember<'_>) -> Option<Current> {
         let (current, epoch) = (member.current, self.assignment_epoch());
         if current.is_reconciled(epoch)
             || owns_any(member.owned, &current.revoking, &current.assigned)
@@ -53,13 +53,13 @@ impl State {
         current.advance(epoch, is_waiting, assigned)
     }
 
-    fn is_free(&self, member: &Position<'_>, task: &Task, role: Role) -> bool {
+    fn is_free(&self, member: &HeartbeatMember<'_>, task: &Task, role: Role) -> bool {
         let mut others = self.holders(task).filter(|(id, _)| *id != member.id);
         !others.any(|(id, held)| {
             let is_local = self
                 .members
                 .get(id)
-                .is_some_and(|it| it.process_id == *member.process);
+                .is_some_and(|holder| holder.process_id == *member.process);
             is_local || (role, held) == (Role::Active, Role::Active)
         })
     }

@@ -60,15 +60,17 @@ pub(crate) fn read(
         }
         TargetEpochKey::RECORD_TYPE => {
             let key = TargetEpochKey::decode(key, 0)?;
-            let value = read_value(record_type, value)?.map(|it: TargetEpochValue| TargetEpoch {
-                epoch: it.assignment_epoch,
-                at: Timestamp::from_millis(it.assignment_timestamp),
-            });
+            let value =
+                read_value(record_type, value)?.map(|target: TargetEpochValue| TargetEpoch {
+                    epoch: target.assignment_epoch,
+                    at: Timestamp::from_millis(target.assignment_timestamp),
+                });
             (key.group_id, Change::TargetEpoch(value))
         }
         TopologyKey::RECORD_TYPE => {
             let key = TopologyKey::decode(key, 0)?;
-            let value = read_value(record_type, value)?.map(|it| Arc::new(Topology::new(it)));
+            let value =
+                read_value(record_type, value)?.map(|topology| Arc::new(Topology::new(topology)));
             (key.group_id, Change::Extra((), value))
         }
         MemberKey::RECORD_TYPE => {
@@ -207,8 +209,11 @@ fn read_current(value: CurrentValue) -> Current {
 
 fn write_current(current: &Current) -> CurrentValue {
     let ids = |held: &Held, role: Role| -> Vec<HeldIds> {
-        let mut epochs = held.values().filter(|it| it.0 == role).map(|it| it.1);
-        let groups = by_subtopology(held.iter().map(|(task, it)| (task, it.0)), role);
+        let mut epochs = held
+            .values()
+            .filter(|grant| grant.0 == role)
+            .map(|grant| grant.1);
+        let groups = by_subtopology(held.iter().map(|(task, grant)| (task, grant.0)), role);
         let groups = groups
             .into_iter()
             .map(|(subtopology_id, partitions)| HeldIds {
@@ -242,7 +247,7 @@ fn read_target(value: TargetValue) -> Tasks {
     ] {
         let tasks = lists
             .iter()
-            .flat_map(|it| of_subtopology(&it.subtopology_id, &it.partitions));
+            .flat_map(|ids| of_subtopology(&ids.subtopology_id, &ids.partitions));
         target.extend(tasks.map(|task| (task, role)));
     }
     target

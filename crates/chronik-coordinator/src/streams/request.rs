@@ -47,9 +47,9 @@ impl StreamsHeartbeat {
                 .into_iter()
                 .flatten()
                 .flatten()
-                .map(|it| (it, Role::Standby));
+                .map(|ids| (ids, Role::Standby));
             let mut owned = Tasks::new();
-            for (ids, role) in others.chain(active.into_iter().map(|it| (it, Role::Active))) {
+            for (ids, role) in others.chain(active.into_iter().map(|ids| (ids, Role::Active))) {
                 let tasks = of_subtopology(&ids.subtopology_id, &ids.partitions);
                 owned.extend(tasks.map(|task| (task, role)));
             }
@@ -160,7 +160,10 @@ fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> 
         "InstanceId can't be null."
     } else if epoch < STATIC_LEAVE_EPOCH {
         "MemberEpoch must be greater than or equal to -2."
-    } else if tasks.iter().any(|it| it.is_some() != tasks[0].is_some()) {
+    } else if tasks
+        .iter()
+        .any(|list| list.is_some() != tasks[0].is_some())
+    {
         "If one task-type is non-null, all must be non-null."
     } else if epoch != 0 && request.topology.is_some() {
         "Topology can only be provided when (re-)joining."
@@ -175,24 +178,25 @@ fn read_topology(topology: wire::Topology) -> Result<Topology, Refusal> {
         return invalid("The topology epoch is negative.".to_owned());
     }
     let mut ids = BTreeSet::new();
-    for it in &topology.subtopologies {
-        let id = &it.subtopology_id;
-        if !it.source_topic_regex.is_empty() {
+    for subtopology in &topology.subtopologies {
+        let id = &subtopology.subtopology_id;
+        if !subtopology.source_topic_regex.is_empty() {
             let message = "Regular expressions for source topics are not supported yet.";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         if !ids.insert(id) || id.len() > ID_BYTES_MAX {
             return invalid(format!("The subtopology id {id} is repeated or too long."));
         }
-        if it.source_topics.is_empty() && it.repartition_source_topics.is_empty() {
+        if subtopology.source_topics.is_empty() && subtopology.repartition_source_topics.is_empty()
+        {
             return invalid(format!(
                 "Subtopology {id} does not contain any source topics."
             ));
         }
-        if let Some(topic) = it
+        if let Some(topic) = subtopology
             .state_changelog_topics
             .iter()
-            .find(|it| it.partitions != 0)
+            .find(|changelog| changelog.partitions != 0)
         {
             return invalid(format!(
                 "Changelog topic {} must have an undefined partition count, but it is set to {}.",

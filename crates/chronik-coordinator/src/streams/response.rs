@@ -103,9 +103,10 @@ impl StreamsGroup {
         let mut all: Vec<(i8, String)> = Vec::new();
         let member = self.state.members.get(beat.member());
         let epochs = member
-            .map(|it| it.topology_epoch)
+            .map(|member| member.topology_epoch)
             .zip(self.state.topology());
-        if let Some((own, topology)) = epochs.filter(|(own, it)| *own < it.value.epoch) {
+        if let Some((own, topology)) = epochs.filter(|(own, topology)| *own < topology.value.epoch)
+        {
             let group = topology.value.epoch;
             let text = format!(
                 "The member's topology epoch {own} is behind the group's topology epoch {group}."
@@ -113,7 +114,7 @@ impl StreamsGroup {
             all.push((STALE_TOPOLOGY, text));
         }
         if self.state.is_target_stale() && self.assignment_time(shared, now) > now.instant {
-            let cause = match self.soft.assigns_from > now.instant {
+            let cause = match self.soft.initial_delay_end > now.instant {
                 true => "initial rebalance delay",
                 false => "assignment interval",
             };
@@ -122,7 +123,7 @@ impl StreamsGroup {
                 format!("Assignment delayed due to the configured {cause}."),
             ));
         }
-        if let Some(id) = &self.soft.shutdown_by {
+        if let Some(id) = &self.soft.shutdown_requested_by {
             let text = format!(
                 "Streams group member {id} encountered a fatal error and requested a shutdown for the entire application."
             );
@@ -130,7 +131,7 @@ impl StreamsGroup {
         }
         let mut tags = shared.cluster.streams_config(&self.id).rack_tags;
         tags.retain(|key| {
-            member.is_some_and(|it| it.client_tags.iter().all(|tag| tag.key != *key))
+            member.is_some_and(|member| member.client_tags.iter().all(|tag| tag.key != *key))
         });
         if beat.version >= 1 && !tags.is_empty() {
             let tags = tags.iter().map(Str::as_str).collect::<Vec<_>>().join(", ");
@@ -160,8 +161,8 @@ impl StreamsGroup {
             let endpoint = member.user_endpoint.clone()?;
             let partitions = |role| -> Vec<TopicPartition> {
                 let assigned = &self.state.current(id).assigned;
-                let topics = source_partitions(&readers, assigned, role, |it| {
-                    layout.counts.get(it).copied()
+                let topics = source_partitions(&readers, assigned, role, |topic| {
+                    layout.counts.get(topic).copied()
                 });
                 topics
                     .into_iter()
@@ -185,8 +186,8 @@ impl StreamsGroup {
             .state
             .topology()
             .into_iter()
-            .flat_map(|it| &it.value.subtopologies);
-        all.map(|it| (&it.subtopology_id, sources(it).collect()))
+            .flat_map(|topology| &topology.value.subtopologies);
+        all.map(|subtopology| (&subtopology.subtopology_id, sources(subtopology).collect()))
             .collect_btree()
     }
 }
@@ -199,10 +200,11 @@ pub(super) fn source_partitions(
     count: impl Fn(&Str) -> Option<usize>,
 ) -> Vec<(Str, Vec<i32>)> {
     let mut topics = Vec::new();
-    for (id, tasks) in by_subtopology(held.iter().map(|(task, it)| (task, it.0)), role) {
+    for (id, tasks) in by_subtopology(held.iter().map(|(task, grant)| (task, grant.0)), role) {
         for topic in sources.get(&id).into_iter().flatten() {
             let count = count(topic).unwrap_or(0);
-            let exists = |it: &i32| usize::try_from(*it).is_ok_and(|it| it < count);
+            let exists =
+                |partition: &i32| usize::try_from(*partition).is_ok_and(|index| index < count);
             let partitions: Vec<i32> = tasks.iter().copied().filter(exists).collect();
             topics.extend((!partitions.is_empty()).then(|| ((*topic).clone(), partitions)));
         }
@@ -211,7 +213,7 @@ pub(super) fn source_partitions(
 }
 
 fn task_ids(held: &Held, role: Role) -> Vec<TaskIds> {
-    let groups = by_subtopology(held.iter().map(|(task, it)| (task, it.0)), role).into_iter();
+    let groups = by_subtopology(held.iter().map(|(task, grant)| (task, grant.0)), role).into_iter();
     groups
         .map(|(subtopology_id, partitions)| TaskIds {
             subtopology_id,

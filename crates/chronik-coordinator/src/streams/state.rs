@@ -52,9 +52,9 @@ pub(crate) struct Topology {
 
 impl Topology {
     pub(super) fn new(value: StreamsGroupTopologyValue) -> Self {
-        let readers = value.subtopologies.iter().flat_map(|it| {
-            let sources = super::layout::sources(it);
-            sources.map(|topic| (topic.clone(), it.subtopology_id.clone()))
+        let readers = value.subtopologies.iter().flat_map(|subtopology| {
+            let sources = super::layout::sources(subtopology);
+            sources.map(|topic| (topic.clone(), subtopology.subtopology_id.clone()))
         });
         let readers = readers.collect_btree();
         Self { value, readers }
@@ -62,18 +62,22 @@ impl Topology {
 
     /// An estimate of the memory that the topology and its layout use, in bytes.
     pub(super) fn weight(&self) -> usize {
-        let weights = self.value.subtopologies.iter().map(|it| {
-            let internal = it
+        let weights = self.value.subtopologies.iter().map(|subtopology| {
+            let internal = subtopology
                 .state_changelog_topics
                 .iter()
-                .chain(&it.repartition_source_topics);
+                .chain(&subtopology.repartition_source_topics);
             let configs = internal.clone().flat_map(|topic| &topic.topic_configs);
-            let names = it.source_topics.iter().chain(&it.repartition_sink_topics);
+            let names = subtopology
+                .source_topics
+                .iter()
+                .chain(&subtopology.repartition_sink_topics);
             let names = names.chain(internal.map(|topic| &topic.name));
             let texts = names.chain(configs.flat_map(|config| [&config.key, &config.value]));
-            let groups = it.copartition_groups.iter();
-            let indexes = groups
-                .map(|it| 128 + 2 * (it.source_topics.len() + it.repartition_source_topics.len()));
+            let groups = subtopology.copartition_groups.iter();
+            let indexes = groups.map(|group| {
+                128 + 2 * (group.source_topics.len() + group.repartition_source_topics.len())
+            });
             512 + indexes.sum::<usize>() + texts.map(|text| 160 + text.len()).sum::<usize>()
         });
         256 + weights.sum::<usize>()
@@ -131,7 +135,7 @@ impl State {
     /// different tasks, and is 0 if no member has an endpoint. It is derived from the stored state, so it survives a
     /// coordinator failover.
     pub(super) fn endpoints_epoch(&self) -> i32 {
-        let hash = self.inputs().map_or(0, |it| it.hash.unsigned_abs());
+        let hash = self.inputs().map_or(0, |inputs| inputs.hash.unsigned_abs());
         match self.index.endpoints {
             0 => 0,
             sum => i32::try_from((sum ^ hash) >> 33).unwrap_or(0).max(1),
@@ -150,9 +154,9 @@ impl State {
 }
 
 fn endpoint_hash(id: &Str, member: Option<&Member>, current: &Current) -> u64 {
-    let endpoint = member.and_then(|it| it.user_endpoint.as_ref());
-    endpoint.map_or(0, |it| {
-        Seeded(0).hash_one((id, &it.host, it.port, &current.assigned))
+    let endpoint = member.and_then(|member| member.user_endpoint.as_ref());
+    endpoint.map_or(0, |endpoint| {
+        Seeded(0).hash_one((id, &endpoint.host, endpoint.port, &current.assigned))
     })
 }
 
@@ -165,12 +169,12 @@ pub(super) fn member_weight(id: &Str, member: &Member) -> usize {
     ]
     .into_iter();
     let texts = texts.chain(&member.instance_id).chain(&member.rack_id);
-    let texts = texts.chain(member.user_endpoint.as_ref().map(|it| &it.host));
+    let texts = texts.chain(member.user_endpoint.as_ref().map(|endpoint| &endpoint.host));
     let texts = texts.chain(
         member
             .client_tags
             .iter()
-            .flat_map(|it| [&it.key, &it.value]),
+            .flat_map(|tag| [&tag.key, &tag.value]),
     );
     1024 + texts.map(|text| 32 + text.len()).sum::<usize>()
 }

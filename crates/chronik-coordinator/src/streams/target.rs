@@ -26,7 +26,7 @@ impl StreamsGroup {
                 .assignment_interval
                 .saturating_sub(Duration::from_millis(elapsed))
         });
-        self.soft.assigns_from.max(now.instant + wait)
+        self.soft.initial_delay_end.max(now.instant + wait)
     }
 }
 
@@ -39,7 +39,7 @@ impl Draft<'_> {
         let topology = self.state.topology().filter(|_| layout.problem.is_none());
         let inputs = Inputs {
             hash: hash.cast_signed(),
-            validated: topology.map(|it| it.value.epoch),
+            validated: topology.map(|topology| topology.value.epoch),
         };
         self.advance_epoch_with(inputs, "the topics or the group's configuration changed");
     }

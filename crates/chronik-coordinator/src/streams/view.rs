@@ -39,14 +39,14 @@ impl StreamsGroup {
                 client_host: member.client_host.clone(),
                 topology_epoch: member.topology_epoch,
                 process_id: member.process_id.clone(),
-                user_endpoint: endpoint.map(|it| Endpoint {
-                    host: it.host,
-                    port: it.port,
+                user_endpoint: endpoint.map(|endpoint| Endpoint {
+                    host: endpoint.host,
+                    port: endpoint.port,
                 }),
                 client_tags: tags
-                    .map(|it| KeyValue {
-                        key: it.key,
-                        value: it.value,
+                    .map(|tag| KeyValue {
+                        key: tag.key,
+                        value: tag.value,
                     })
                     .collect(),
                 task_offsets: task_offsets(&self.soft.reports.of(id).offsets),
@@ -60,7 +60,11 @@ impl StreamsGroup {
             let subtopologies = topology.value.subtopologies.iter();
             Topology {
                 epoch: topology.value.epoch,
-                subtopologies: Some(subtopologies.map(|it| subtopology(it, &layout)).collect()),
+                subtopologies: Some(
+                    subtopologies
+                        .map(|stored| subtopology(stored, &layout))
+                        .collect(),
+                ),
             }
         });
         DescribedGroup {
@@ -151,16 +155,16 @@ fn subtopology(stored: &stored::Subtopology, layout: &Layout) -> Subtopology {
             let count = layout
                 .counts
                 .get(&topic.name)
-                .and_then(|it| i32::try_from(*it).ok());
+                .and_then(|count| i32::try_from(*count).ok());
             let configs = topic.topic_configs.iter().cloned();
             TopicInfo {
                 name: topic.name.clone(),
                 partitions: count.unwrap_or(topic.partitions),
                 replication_factor: topic.replication_factor,
                 topic_configs: configs
-                    .map(|it| KeyValue {
-                        key: it.key,
-                        value: it.value,
+                    .map(|config| KeyValue {
+                        key: config.key,
+                        value: config.value,
                     })
                     .collect(),
             }

@@ -85,7 +85,7 @@ impl Rules {
                 producer,
                 result,
                 version,
-            } => match current.is_some_and(|it| it.producer.id.is_imported()) {
+            } => match current.is_some_and(|metadata| metadata.producer.id.is_imported()) {
                 true => imported::end(known?, *producer, *result, *version),
                 false => self.end(known?, *producer, *result, *version),
             },
@@ -114,7 +114,7 @@ impl Rules {
         let (producer, previous) = match current {
             None => (self.unused.ok_or(Reply::NeedsProducerId)?, None),
             Some(current) if current.producer.id.is_imported() => {
-                (self.succeed(current.producer)?, None)
+                (self.first_local_producer(current.producer)?, None)
             }
             Some(current) if expected.is_some() && expected == current.previous => {
                 (self.usable(current.producer)?, expected)
@@ -146,7 +146,7 @@ impl Rules {
             updated: self.now,
             version: TransactionVersion::V1,
             owner: self.owner,
-            source_id: current.and_then(|it| it.source_id),
+            source_id: current.and_then(|stored| stored.source_id),
         };
         Ok(Transition::Write(metadata, Reply::Producer(producer)))
     }

@@ -44,7 +44,7 @@ pub(crate) struct Bench {
     tickets: u64,
     answers: BTreeMap<Ticket, Answer<Reply>>,
     uuids: u32,
-    quiet: bool,
+    skips_invariants: bool,
 }
 
 pub(crate) fn error(code: i16) -> ErrorCode {
@@ -115,7 +115,7 @@ pub(crate) fn commit(topic: &str, partition: i32, offset: i64) -> OffsetCommit {
         member: None,
         instance: None,
         retention: None,
-        tells_group_not_found: true,
+        supports_member_epochs: true,
         topics: vec![CommitTopic {
             name: topic.into(),
             topic_id: None,
@@ -150,7 +150,7 @@ impl Bench {
             tickets: 0,
             answers: BTreeMap::new(),
             uuids: 0,
-            quiet: false,
+            skips_invariants: false,
         }
     }
 
@@ -165,7 +165,7 @@ impl Bench {
     }
 
     /// Sends a request, and returns the ticket for its response, which may come later.
-    pub(crate) fn ask(&mut self, request: Request) -> Ticket {
+    pub(crate) fn send_request(&mut self, request: Request) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         let decision = self.shard.handle(self.now(), request, ticket);
@@ -197,7 +197,7 @@ impl Bench {
             self.log.extend(records);
         }
         self.take(answers);
-        if !self.quiet {
+        if !self.skips_invariants {
             self.shard.check_invariants();
         }
     }
@@ -319,7 +319,7 @@ impl Bench {
     }
 
     pub(crate) fn call(&mut self, request: Request) -> Reply {
-        let ticket = self.ask(request);
+        let ticket = self.send_request(request);
         self.reply(ticket)
     }
 
@@ -375,17 +375,17 @@ impl Bench {
         let mut bytes = [self.uuids.to_be_bytes()[3]; 16];
         bytes[12..].copy_from_slice(&self.uuids.to_be_bytes());
         join.new_member = Uuid::from_bytes(bytes);
-        self.ask(Request::JoinGroup(join))
+        self.send_request(Request::JoinGroup(join))
     }
 
     /// Joins without the MEMBER_ID_REQUIRED round trip, and skips the invariant checks.
-    pub(crate) fn join_quietly(&mut self, join: JoinGroup) -> Ticket {
-        self.quiet = true;
+    pub(crate) fn join_unchecked(&mut self, join: JoinGroup) -> Ticket {
+        self.skips_invariants = true;
         let ticket = self.send_join(JoinGroup {
             requires_known_member_id: false,
             ..join
         });
-        self.quiet = false;
+        self.skips_invariants = false;
         ticket
     }
 
@@ -419,7 +419,7 @@ impl Bench {
         assignments: &[(&Str, &'static str)],
     ) -> Ticket {
         let assignments = assignments.iter();
-        self.ask(Request::SyncGroup(SyncGroup {
+        self.send_request(Request::SyncGroup(SyncGroup {
             group: "g".into(),
             generation,
             member: member.clone(),
@@ -449,7 +449,7 @@ impl Bench {
         instance: Option<&str>,
         generation: i32,
     ) -> ErrorCode {
-        let ticket = self.ask(Request::Heartbeat(Heartbeat {
+        let ticket = self.send_request(Request::Heartbeat(Heartbeat {
             group: "g".into(),
             generation,
             member: member.clone(),
@@ -467,7 +467,7 @@ impl Bench {
             instance: instance.map(Str::from),
             reason: Some("closing".into()),
         });
-        let ticket = self.ask(Request::LeaveGroup(LeaveGroup {
+        let ticket = self.send_request(Request::LeaveGroup(LeaveGroup {
             group: "g".into(),
             members: members.collect(),
         }));
@@ -483,7 +483,7 @@ impl Bench {
     }
 
     pub(crate) fn commit_reply(&mut self, commit: OffsetCommit) -> OffsetCommitResponse {
-        let ticket = self.ask(Request::OffsetCommit(commit));
+        let ticket = self.send_request(Request::OffsetCommit(commit));
         match self.reply(ticket) {
             Reply::OffsetCommit(reply) => reply,
             other => panic!("{other:?}"),
@@ -492,7 +492,7 @@ impl Bench {
 
     /// Commits offsets in a producer's transaction, and returns the error code of the first partition.
     pub(crate) fn commit_in(&mut self, producer: i64, commit: OffsetCommit) -> ErrorCode {
-        let ticket = self.ask(Request::TxnOffsetCommit(TxnOffsetCommit {
+        let ticket = self.send_request(Request::TxnOffsetCommit(TxnOffsetCommit {
             producer_id: ProducerId::new(producer),
             producer_epoch: ProducerEpoch::new(0),
             commit,
@@ -505,7 +505,7 @@ impl Bench {
 
     /// Writes the marker of a producer's transaction.
     pub(crate) fn end(&mut self, producer: i64, result: TransactionResult) -> ErrorCode {
-        let ticket = self.ask(Request::WriteMarker(TransactionMarker {
+        let ticket = self.send_request(Request::WriteMarker(TransactionMarker {
             producer_id: ProducerId::new(producer),
             producer_epoch: ProducerEpoch::new(0),
             coordinator_epoch: 0,
@@ -525,7 +525,7 @@ impl Bench {
         group: &str,
         require_stable: bool,
     ) -> Vec<Result<i64, ErrorCode>> {
-        let ticket = self.ask(Request::OffsetFetch(OffsetFetch {
+        let ticket = self.send_request(Request::OffsetFetch(OffsetFetch {
             member: None,
             group: group.into(),
             topics: None,
@@ -545,7 +545,7 @@ impl Bench {
 
     /// Returns the committed offset that OffsetFetch reports.
     pub(crate) fn fetch(&mut self, topic: &str, partition: i32) -> i64 {
-        let ticket = self.ask(Request::OffsetFetch(OffsetFetch {
+        let ticket = self.send_request(Request::OffsetFetch(OffsetFetch {
             member: None,
             group: "g".into(),
             topics: Some(vec![FetchTopic {

@@ -148,7 +148,11 @@ impl Bench {
         partitions: [usize; 3],
         assignment_interval: Duration,
     ) {
-        let version = self.cluster.as_ref().map_or(0, |it| it.version()) + 1;
+        let version = self
+            .cluster
+            .as_ref()
+            .map_or(0, |previous| previous.version())
+            + 1;
         let cluster = Arc::new(Cluster {
             version,
             partitions,
@@ -197,8 +201,12 @@ pub(crate) fn summary(response: &Response) -> String {
     if response.error_code != 0 {
         return error(response.error_code).name().to_owned();
     }
-    let indexes =
-        assigned(response).map(|it| it.iter().map(|(_, index)| *index).collect::<Vec<_>>());
+    let indexes = assigned(response).map(|partitions| {
+        partitions
+            .iter()
+            .map(|(_, index)| *index)
+            .collect::<Vec<_>>()
+    });
     let indexes = indexes.map(|indexes| format!(" {indexes:?}"));
     format!("{}{}", response.member_epoch, indexes.unwrap_or_default())
 }

@@ -21,8 +21,8 @@ fn a_member_with_more_than_a_thousand_protocols_is_refused() {
     // In the first round the group does not exist yet; in the second it does.
     for _ in 0..2 {
         let refused = bench.send_join(with(1_001));
-        let told = error(bench.join_reply(refused).error_code);
-        assert_eq!(told, ErrorCode::InconsistentGroupProtocol);
+        let code = error(bench.join_reply(refused).error_code);
+        assert_eq!(code, ErrorCode::InconsistentGroupProtocol);
         bench.commit(commit("orders", 0, 1));
     }
     let ticket = bench.send_join(with(1_000));
@@ -94,7 +94,7 @@ fn a_new_member_extends_the_initial_delay_up_to_the_rebalance_timeout() {
 }
 
 #[test]
-fn only_the_leader_is_told_who_the_members_are() {
+fn only_the_leader_receives_the_member_list() {
     let mut bench = Bench::new();
     let (first, one) = bench.join_with_id(consumer("one"));
     let (second, two) = bench.join_with_id(consumer("two"));
@@ -108,7 +108,7 @@ fn only_the_leader_is_told_who_the_members_are() {
 }
 
 #[test]
-fn an_id_that_is_not_used_within_the_session_timeout_is_unknown_then() {
+fn a_pending_member_id_expires_after_the_session_timeout() {
     let mut bench = Bench::new();
     let id = bench.get_id(consumer("c"));
     assert_eq!(bench.group().pending_members, 1);
@@ -123,7 +123,7 @@ fn an_id_that_is_not_used_within_the_session_timeout_is_unknown_then() {
 }
 
 #[test]
-fn a_rebalance_waits_for_an_id_that_was_given_out() {
+fn a_rebalance_waits_for_a_pending_member() {
     let mut bench = Bench::new();
     let (ids, _) = bench.stable(vec![consumer("one")]);
     let pending = bench.get_id(consumer("two"));
@@ -167,7 +167,7 @@ fn a_join_is_refused_as_kafka_refuses_it() {
         ..consumer("c")
     };
     assert_eq!(refused(bench, unknown.clone()), ErrorCode::UnknownMemberId);
-    assert_eq!(bench.state(), "Dead", "no group came of it");
+    assert_eq!(bench.state(), "Dead", "no group was created");
     let nothing = JoinGroup {
         protocols: Vec::new(),
         ..consumer("c")
@@ -176,7 +176,7 @@ fn a_join_is_refused_as_kafka_refuses_it() {
         refused(bench, nothing),
         ErrorCode::InconsistentGroupProtocol
     );
-    assert_eq!(bench.state(), "Dead", "no group came of it");
+    assert_eq!(bench.state(), "Dead", "no group was created");
     bench.stable(vec![consumer("one")]);
     assert_eq!(refused(bench, unknown), ErrorCode::UnknownMemberId);
     let other_type = JoinGroup {
@@ -194,7 +194,7 @@ fn a_join_is_refused_as_kafka_refuses_it() {
 }
 
 #[test]
-fn any_protocol_type_and_any_metadata_will_do() {
+fn any_protocol_type_and_any_metadata_are_accepted() {
     let mut bench = Bench::new();
     let ticket = bench.send_join(JoinGroup {
         protocol_type: "connect".into(),
@@ -234,7 +234,7 @@ fn the_protocol_that_all_support_and_most_prefer_is_chosen() {
 }
 
 #[test]
-fn the_leader_has_one_vote_like_everybody_else() {
+fn the_leader_has_only_one_vote_in_the_choice_of_the_protocol() {
     let mut bench = Bench::new();
     let lists = [
         ["range", "sticky"],
@@ -255,7 +255,7 @@ fn the_leader_has_one_vote_like_everybody_else() {
 }
 
 #[test]
-fn a_follower_with_the_same_metadata_is_told_the_generation_and_nothing_begins() {
+fn a_follower_that_rejoins_with_the_same_metadata_causes_no_rebalance() {
     let mut bench = Bench::new();
     let (ids, generation) = bench.stable(vec![consumer("one"), consumer("two")]);
     let ticket = bench.send_join(JoinGroup {
@@ -270,11 +270,11 @@ fn a_follower_with_the_same_metadata_is_told_the_generation_and_nothing_begins()
 
 #[test]
 fn a_leader_that_joins_again_and_a_follower_with_new_metadata_begin_a_rebalance() {
-    for (who, topics) in [(0, "orders"), (1, "payments")] {
+    for (index, topics) in [(0, "orders"), (1, "payments")] {
         let mut bench = Bench::new();
         let (ids, generation) = bench.stable(vec![consumer("one"), consumer("two")]);
         let ticket = bench.send_join(JoinGroup {
-            member: Some(ids[who].clone()),
+            member: Some(ids[index].clone()),
             protocols: vec![protocol("range", &[topics])],
             reason: Some("new topics".into()),
             ..consumer("c")
@@ -285,9 +285,9 @@ fn a_leader_that_joins_again_and_a_follower_with_new_metadata_begin_a_rebalance(
                 .transcript()
                 .ends_with("; client reason: new topics\n")
         );
-        let other = &ids[1 - who];
-        let told = bench.heartbeat(other, generation);
-        assert_eq!(told, ErrorCode::RebalanceInProgress);
+        let other = &ids[1 - index];
+        let code = bench.heartbeat(other, generation);
+        assert_eq!(code, ErrorCode::RebalanceInProgress);
         let joined = bench.send_join(JoinGroup {
             member: Some(other.clone()),
             ..consumer("c")
@@ -298,7 +298,7 @@ fn a_leader_that_joins_again_and_a_follower_with_new_metadata_begin_a_rebalance(
 }
 
 #[test]
-fn who_does_not_join_again_within_the_rebalance_timeout_is_out() {
+fn a_member_that_does_not_rejoin_within_the_rebalance_timeout_is_removed() {
     let mut bench = Bench::new();
     let (ids, generation) = bench.stable(vec![consumer("one"), consumer("two")]);
     let (_, third) = bench.join_with_id(consumer("three"));
@@ -309,18 +309,18 @@ fn who_does_not_join_again_within_the_rebalance_timeout_is_out() {
     });
     for _ in 0..11 {
         bench.pass(seconds(5));
-        let told = bench.heartbeat(&ids[1], generation);
-        assert_eq!(told, ErrorCode::RebalanceInProgress);
+        let code = bench.heartbeat(&ids[1], generation);
+        assert_eq!(code, ErrorCode::RebalanceInProgress);
     }
     bench.pass(seconds(5));
     assert_eq!(bench.join_reply(first).generation_id, generation + 1);
     assert_eq!(bench.join_reply(third).generation_id, generation + 1);
-    let told = bench.heartbeat(&ids[1], generation);
-    assert_eq!(told, ErrorCode::UnknownMemberId);
+    let code = bench.heartbeat(&ids[1], generation);
+    assert_eq!(code, ErrorCode::UnknownMemberId);
 }
 
 #[test]
-fn another_becomes_leader_if_the_leader_does_not_join_again() {
+fn another_member_becomes_leader_if_the_leader_does_not_rejoin() {
     let mut bench = Bench::new();
     let (ids, _) = bench.stable(vec![consumer("one"), consumer("two")]);
     let ticket = bench.send_join(JoinGroup {
@@ -335,7 +335,7 @@ fn another_becomes_leader_if_the_leader_does_not_join_again() {
 }
 
 #[test]
-fn a_first_join_that_waits_for_five_minutes_is_given_up() {
+fn the_join_of_a_new_member_times_out_after_five_minutes() {
     let mut bench = Bench::new();
     let (ids, generation) = bench.stable(vec![JoinGroup {
         rebalance_timeout: seconds(3_600),
@@ -355,7 +355,7 @@ fn a_first_join_that_waits_for_five_minutes_is_given_up() {
 }
 
 #[test]
-fn a_group_takes_no_more_members_than_its_size() {
+fn a_full_group_rejects_new_members() {
     let settings = Settings {
         group_size_max: 2,
         ..Settings::default()
@@ -369,7 +369,7 @@ fn a_group_takes_no_more_members_than_its_size() {
 }
 
 #[test]
-fn a_group_that_was_loaded_over_its_size_lets_the_first_who_join_again_in() {
+fn a_loaded_group_above_the_maximum_size_keeps_the_members_that_rejoin_first() {
     let mut bench = Bench::new();
     let joins = vec![consumer("one"), consumer("two"), consumer("three")];
     let (ids, generation) = bench.stable(joins);
@@ -391,7 +391,7 @@ fn a_group_that_was_loaded_over_its_size_lets_the_first_who_join_again_in() {
 }
 
 #[test]
-fn what_members_hold_is_bounded() {
+fn member_memory_and_pending_members_are_bounded() {
     let settings = Settings {
         held_bytes_max: 10_000,
         pending_members_max: 3,
@@ -412,12 +412,12 @@ fn what_members_hold_is_bounded() {
     assert_eq!(refused, ErrorCode::GroupMaxSizeReached);
     for i in 0..4 {
         let ticket = bench.send_join(consumer("small"));
-        let told = error(bench.join_reply(ticket).error_code);
+        let code = error(bench.join_reply(ticket).error_code);
         let expected = match i {
             0..3 => ErrorCode::MemberIdRequired,
             _ => ErrorCode::GroupMaxSizeReached,
         };
-        assert_eq!(told, expected, "id {i}");
+        assert_eq!(code, expected, "id {i}");
     }
     assert!(bench.shard.facts().held_bytes <= 10_000);
     bench.pass(seconds(3));
@@ -444,21 +444,21 @@ fn a_protocol_that_is_named_twice_counts_once() {
 }
 
 #[test]
-fn a_retried_join_is_answered_and_the_earlier_one_told_to_go() {
+fn a_retried_join_succeeds_and_the_earlier_one_gets_rebalance_in_progress() {
     let mut bench = Bench::new();
     let (id, early) = bench.join_with_id(consumer("c"));
     let late = bench.send_join(JoinGroup {
         member: Some(id),
         ..consumer("c")
     });
-    let told = error(bench.join_reply(early).error_code);
-    assert_eq!(told, ErrorCode::RebalanceInProgress);
+    let code = error(bench.join_reply(early).error_code);
+    assert_eq!(code, ErrorCode::RebalanceInProgress);
     bench.pass(seconds(6));
     assert_eq!(bench.join_reply(late).generation_id, 1);
 }
 
 #[test]
-fn a_cancelled_ticket_is_not_answered_and_its_member_stays() {
+fn a_cancelled_join_gets_no_response_but_its_member_stays() {
     let mut bench = Bench::new();
     let (id, ticket) = bench.join_with_id(consumer("c"));
     bench.shard.cancel(ticket);
@@ -470,7 +470,7 @@ fn a_cancelled_ticket_is_not_answered_and_its_member_stays() {
 }
 
 #[test]
-fn the_events_of_a_group_are_the_last_64() {
+fn a_group_keeps_its_last_64_events() {
     let mut bench = Bench::new();
     let static_one = JoinGroup {
         reason: Some("x".repeat(1_000).into()),
@@ -498,7 +498,7 @@ fn the_events_of_many_members_do_not_displace_the_latest_rebalances() {
 }
 
 #[test]
-fn after_the_greatest_generation_comes_the_first() {
+fn the_generation_wraps_around_to_zero() {
     let mut bench = Bench::new();
     let (ids, _) = bench.stable(vec![consumer("one")]);
     // Overwrites the generation in the group's record with `i32::MAX`.

@@ -9,7 +9,7 @@ use chronik_types::ErrorCode;
 use crate::bench::{Bench, commit, consumer, error, seconds, static_consumer};
 
 fn describe(bench: &mut Bench, group: &str) -> DescribedGroup {
-    let ticket = bench.ask(Request::DescribeGroups(vec![group.into()]));
+    let ticket = bench.send_request(Request::DescribeGroups(vec![group.into()]));
     match bench.reply(ticket) {
         Reply::DescribeGroups(mut groups) => groups.remove(0),
         other => panic!("{other:?}"),
@@ -18,7 +18,7 @@ fn describe(bench: &mut Bench, group: &str) -> DescribedGroup {
 
 fn list(bench: &mut Bench, states: &[&str], types: &[&str]) -> Vec<ListedGroup> {
     let names = |names: &[&str]| names.iter().map(|n| Str::from(*n)).collect();
-    let ticket = bench.ask(Request::ListGroups(ListGroups {
+    let ticket = bench.send_request(Request::ListGroups(ListGroups {
         states: names(states),
         types: names(types),
     }));
@@ -30,7 +30,7 @@ fn list(bench: &mut Bench, states: &[&str], types: &[&str]) -> Vec<ListedGroup> 
 
 fn delete(bench: &mut Bench, groups: &[&str]) -> Vec<ErrorCode> {
     let groups = groups.iter().map(|g| Str::from(*g)).collect();
-    let ticket = bench.ask(Request::DeleteGroups(groups));
+    let ticket = bench.send_request(Request::DeleteGroups(groups));
     match bench.reply(ticket) {
         Reply::DeleteGroups(results) => {
             let codes = results.iter().map(|r| error(r.error_code));
@@ -41,15 +41,15 @@ fn delete(bench: &mut Bench, groups: &[&str]) -> Vec<ErrorCode> {
 }
 
 #[test]
-fn who_leaves_is_gone_at_once_and_the_others_rebalance() {
+fn a_member_that_leaves_is_removed_at_once_and_the_group_rebalances() {
     let mut bench = Bench::new();
     let (ids, generation) = bench.stable(vec![consumer("one"), consumer("two")]);
     let reply = bench.leave(&[(Some(&ids[1]), None)]);
     assert_eq!(error(reply.error_code), ErrorCode::None);
     assert_eq!(error(reply.members[0].error_code), ErrorCode::None);
     assert_eq!(reply.members[0].member_id, ids[1]);
-    let told = bench.heartbeat(&ids[0], generation);
-    assert_eq!(told, ErrorCode::RebalanceInProgress);
+    let code = bench.heartbeat(&ids[0], generation);
+    assert_eq!(code, ErrorCode::RebalanceInProgress);
     let left = format!("member {} left; client reason: closing", ids[1]);
     assert!(bench.transcript().contains(&left));
 }
@@ -71,7 +71,7 @@ fn a_group_whose_last_member_left_is_empty_and_stays_so_after_a_restart() {
 }
 
 #[test]
-fn an_id_that_was_given_out_can_be_given_back() {
+fn a_pending_member_can_leave() {
     let mut bench = Bench::new();
     let (ids, _) = bench.stable(vec![consumer("one")]);
     let pending = bench.get_id(consumer("two"));
@@ -79,20 +79,23 @@ fn an_id_that_was_given_out_can_be_given_back() {
         member: Some(ids[0].clone()),
         ..consumer("one")
     });
-    assert!(!bench.is_answered(again), "the id is waited for");
+    assert!(
+        !bench.is_answered(again),
+        "the rebalance waits for the pending member"
+    );
     let reply = bench.leave(&[(Some(&pending), None)]);
     assert_eq!(error(reply.members[0].error_code), ErrorCode::None);
     assert_eq!(bench.join_reply(again).generation_id, 2);
 }
 
 #[test]
-fn each_leaver_is_judged_for_itself() {
+fn each_member_in_a_leave_group_request_gets_its_own_error_code() {
     let mut bench = Bench::new();
     let nobody = Str::from("nobody");
     let reply = bench.leave(&[(Some(&nobody), None)]);
     assert_eq!(error(reply.error_code), ErrorCode::None);
-    let told = error(reply.members[0].error_code);
-    assert_eq!(told, ErrorCode::UnknownMemberId);
+    let code = error(reply.members[0].error_code);
+    assert_eq!(code, ErrorCode::UnknownMemberId);
     let joins = vec![static_consumer("i"), static_consumer("j"), consumer("d")];
     let (ids, _) = bench.stable(joins);
     let reply = bench.leave(&[
@@ -123,7 +126,7 @@ fn each_leaver_is_judged_for_itself() {
 }
 
 #[test]
-fn metadata_and_assignments_are_shown_of_a_stable_group_only() {
+fn only_a_stable_group_is_described_with_metadata_and_assignments() {
     let mut bench = Bench::new();
     let described = describe(&mut bench, "g");
     assert_eq!(error(described.error_code), ErrorCode::GroupIdNotFound);
@@ -147,7 +150,7 @@ fn metadata_and_assignments_are_shown_of_a_stable_group_only() {
 }
 
 #[test]
-fn groups_are_listed_by_state_and_type_whatever_the_case() {
+fn the_state_and_type_filters_of_list_groups_ignore_case() {
     let mut bench = Bench::new();
     bench.stable(vec![consumer("one")]);
     bench.commit(chronik_coordinator::OffsetCommit {
@@ -175,9 +178,9 @@ fn a_group_without_members_is_deleted_with_its_offsets() {
     let mut bench = Bench::new();
     bench.commit(commit("orders", 0, 1));
     let (ids, _) = bench.stable(vec![consumer("one")]);
-    let told = delete(&mut bench, &["g", "other", ""]);
+    let code = delete(&mut bench, &["g", "other", ""]);
     assert_eq!(
-        told,
+        code,
         [
             ErrorCode::NonEmptyGroup,
             ErrorCode::GroupIdNotFound,
@@ -191,17 +194,17 @@ fn a_group_without_members_is_deleted_with_its_offsets() {
         assert_eq!(bench.fetch("orders", 0), -1);
         bench.restart();
     }
-    let told = delete(&mut bench, &["g"]);
-    assert_eq!(told, [ErrorCode::GroupIdNotFound]);
+    let code = delete(&mut bench, &["g"]);
+    assert_eq!(code, [ErrorCode::GroupIdNotFound]);
 }
 
 #[test]
-fn a_group_that_all_left_while_it_began_is_empty_when_the_delay_ends() {
+fn a_group_whose_members_leave_during_the_initial_delay_is_empty_after_it() {
     let mut bench = Bench::new();
     let (id, ticket) = bench.join_with_id(consumer("one"));
     bench.leave(&[(Some(&id), None)]);
-    let told = error(bench.join_reply(ticket).error_code);
-    assert_eq!(told, ErrorCode::UnknownMemberId);
+    let code = error(bench.join_reply(ticket).error_code);
+    assert_eq!(code, ErrorCode::UnknownMemberId);
     assert_eq!(bench.state(), "PreparingRebalance");
     bench.pass(seconds(3));
     assert_eq!(bench.state(), "Empty");

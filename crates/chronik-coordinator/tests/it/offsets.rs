@@ -27,7 +27,7 @@ fn fetch(
     group: &str,
     topics: Option<Vec<FetchTopic>>,
 ) -> OffsetFetchResponseGroup {
-    let ticket = bench.ask(Request::OffsetFetch(OffsetFetch {
+    let ticket = bench.send_request(Request::OffsetFetch(OffsetFetch {
         member: None,
         group: group.into(),
         topics,
@@ -40,7 +40,7 @@ fn fetch(
 }
 
 pub(crate) fn delete(bench: &mut Bench, topic: &str) -> (ErrorCode, Option<ErrorCode>) {
-    let ticket = bench.ask(Request::OffsetDelete(OffsetDelete {
+    let ticket = bench.send_request(Request::OffsetDelete(OffsetDelete {
         group: "g".into(),
         topics: vec![DeleteTopic {
             name: topic.into(),
@@ -57,7 +57,7 @@ pub(crate) fn delete(bench: &mut Bench, topic: &str) -> (ErrorCode, Option<Error
 }
 
 #[test]
-fn somebody_outside_commits_to_a_group_without_members_and_it_is_kept() {
+fn a_non_member_can_commit_to_a_group_without_members() {
     let mut bench = Bench::new();
     let mut one = commit("orders", 3, 42);
     one.topics[0].partitions[0].leader_epoch = Some(LeaderEpoch::new(7));
@@ -78,7 +78,7 @@ fn somebody_outside_commits_to_a_group_without_members_and_it_is_kept() {
 }
 
 #[test]
-fn the_group_without_a_name_may_keep_offsets_and_have_no_members() {
+fn the_empty_group_id_can_store_offsets_but_cannot_be_joined() {
     let mut bench = Bench::new();
     let nameless = OffsetCommit {
         group: Str::EMPTY,
@@ -91,12 +91,12 @@ fn the_group_without_a_name_may_keep_offsets_and_have_no_members() {
         group: Str::EMPTY,
         ..consumer("c")
     });
-    let told = error(bench.join_reply(ticket).error_code);
-    assert_eq!(told, ErrorCode::InvalidGroupId);
+    let code = error(bench.join_reply(ticket).error_code);
+    assert_eq!(code, ErrorCode::InvalidGroupId);
 }
 
 #[test]
-fn what_is_not_committed_is_minus_one_without_an_error() {
+fn a_missing_offset_is_fetched_as_minus_one_without_an_error() {
     let mut bench = Bench::new();
     let topic = |id| {
         Some(vec![FetchTopic {
@@ -131,12 +131,12 @@ fn only_members_of_the_generation_commit_while_a_group_has_members() {
     let mut bench = Bench::new();
     let member = Str::from("m");
     let old_client = OffsetCommit {
-        tells_group_not_found: false,
+        supports_member_epochs: false,
         ..of_member(&member, 1, 1)
     };
     assert_eq!(bench.commit(old_client), ErrorCode::IllegalGeneration);
-    let told = bench.commit(of_member(&member, 1, 1));
-    assert_eq!(told, ErrorCode::GroupIdNotFound);
+    let code = bench.commit(of_member(&member, 1, 1));
+    assert_eq!(code, ErrorCode::GroupIdNotFound);
     let (ids, generation) = bench.stable(vec![consumer("one")]);
     let cases = [
         (of_member(&ids[0], generation, 1), ErrorCode::None),
@@ -161,12 +161,12 @@ fn only_members_of_the_generation_commit_while_a_group_has_members() {
         generation: None,
         ..of_member(&ids[0], 0, 2)
     };
-    let told = bench.commit(no_generation);
-    assert_eq!(told, ErrorCode::IllegalGeneration);
+    let code = bench.commit(no_generation);
+    assert_eq!(code, ErrorCode::IllegalGeneration);
     assert_eq!(bench.fetch("orders", 0), 1);
     bench.leave(&[(Some(&ids[0]), None)]);
-    let told = bench.commit(of_member(&ids[0], generation, 2));
-    assert_eq!(told, ErrorCode::UnknownMemberId);
+    let code = bench.commit(of_member(&ids[0], generation, 2));
+    assert_eq!(code, ErrorCode::UnknownMemberId);
     assert_eq!(bench.commit(commit("orders", 0, 3)), ErrorCode::None);
     assert_eq!(bench.fetch("orders", 0), 3);
 }
@@ -180,21 +180,21 @@ fn members_may_commit_until_the_next_generation_begins_and_again_when_it_is_stab
         ..consumer("c")
     };
     let first = bench.send_join(again(&ids[0]));
-    let told = bench.commit(of_member(&ids[1], generation, 10));
-    assert_eq!(told, ErrorCode::None, "while members join");
+    let code = bench.commit(of_member(&ids[1], generation, 10));
+    assert_eq!(code, ErrorCode::None, "while members join");
     bench.send_join(again(&ids[1]));
     bench.join_reply(first);
-    let told = bench.commit(of_member(&ids[1], generation, 11));
-    assert_eq!(told, ErrorCode::IllegalGeneration);
-    let told = bench.commit(of_member(&ids[1], generation + 1, 12));
+    let code = bench.commit(of_member(&ids[1], generation, 11));
+    assert_eq!(code, ErrorCode::IllegalGeneration);
+    let code = bench.commit(of_member(&ids[1], generation + 1, 12));
     assert_eq!(
-        told,
+        code,
         ErrorCode::RebalanceInProgress,
         "while the leader assigns"
     );
     bench.send_sync(&ids[0], generation + 1, &[]);
-    let told = bench.commit(of_member(&ids[1], generation + 1, 13));
-    assert_eq!(told, ErrorCode::None);
+    let code = bench.commit(of_member(&ids[1], generation + 1, 13));
+    assert_eq!(code, ErrorCode::None);
     assert_eq!(bench.fetch("orders", 0), 13);
 }
 
@@ -209,18 +209,18 @@ fn a_static_member_commits_under_its_own_id_only() {
     assert_eq!(bench.commit(with(&ids[0], "i")), ErrorCode::None);
     let old = Str::from("old");
     assert_eq!(bench.commit(with(&old, "i")), ErrorCode::FencedInstanceId);
-    let told = bench.commit(with(&ids[0], "j"));
-    assert_eq!(told, ErrorCode::UnknownMemberId);
+    let code = bench.commit(with(&ids[0], "j"));
+    assert_eq!(code, ErrorCode::UnknownMemberId);
 }
 
 #[test]
-fn a_commit_keeps_the_session() {
+fn a_commit_keeps_the_session_alive() {
     let mut bench = Bench::new();
     let (ids, generation) = bench.stable(vec![consumer("one")]);
     for offset in 0..5 {
         bench.pass(seconds(9));
-        let told = bench.commit(of_member(&ids[0], generation, offset));
-        assert_eq!(told, ErrorCode::None);
+        let code = bench.commit(of_member(&ids[0], generation, offset));
+        assert_eq!(code, ErrorCode::None);
     }
     assert_eq!(bench.state(), "Stable");
 }
@@ -250,15 +250,15 @@ fn metadata_that_is_too_large_fails_its_partition_and_no_other() {
 }
 
 #[test]
-fn committed_offsets_are_bounded_and_known_ones_may_move_on() {
+fn the_offset_limit_rejects_new_partitions_but_allows_updates() {
     let mut bench = Bench::with(Settings {
         offsets_max: 2,
         ..Settings::default()
     });
     assert_eq!(bench.commit(commit("orders", 0, 1)), ErrorCode::None);
     assert_eq!(bench.commit(commit("orders", 1, 1)), ErrorCode::None);
-    let told = bench.commit(commit("orders", 2, 1));
-    assert_eq!(told, ErrorCode::InvalidCommitOffsetSize);
+    let code = bench.commit(commit("orders", 2, 1));
+    assert_eq!(code, ErrorCode::InvalidCommitOffsetSize);
     assert_eq!(bench.commit(commit("orders", 1, 2)), ErrorCode::None);
     assert_eq!(bench.shard.facts().offsets, 2);
 }
@@ -282,13 +282,13 @@ fn a_group_is_shown_with_no_more_offsets_than_asked_for() {
     assert_eq!(bench.commit(many), ErrorCode::None);
     for (max, shown) in [(0, 0), (3, 3), (9, 5)] {
         let view = bench.shard.group("g", max).unwrap();
-        let told = (view.offsets.len(), view.offsets_left_out);
-        assert_eq!(told, (shown, 5 - shown));
+        let counts = (view.offsets.len(), view.offsets_left_out);
+        assert_eq!(counts, (shown, 5 - shown));
     }
 }
 
 #[test]
-fn a_commit_whose_records_are_too_large_makes_none_and_all_of_it_is_refused() {
+fn a_commit_that_exceeds_a_batch_writes_nothing_and_fails_for_all_partitions() {
     let mut bench = Bench::new();
     let mut many = OffsetCommit {
         group: "i".repeat(10_000).into(),
@@ -303,12 +303,12 @@ fn a_commit_whose_records_are_too_large_makes_none_and_all_of_it_is_refused() {
     let Reply::OffsetCommit(reply) = &answers[0].reply else {
         panic!("{answers:?}");
     };
-    let told = reply.topics[0]
+    let codes = reply.topics[0]
         .partitions
         .iter()
         .map(|p| error(p.error_code));
-    let told: Vec<_> = told.collect();
-    assert_eq!(told, [ErrorCode::InvalidCommitOffsetSize; 200]);
+    let codes: Vec<_> = codes.collect();
+    assert_eq!(codes, [ErrorCode::InvalidCommitOffsetSize; 200]);
     assert_eq!(bench.shard.facts().offsets, 0);
     // The rejected commit does not affect the next request.
     many.topics[0].partitions.truncate(90);
@@ -328,7 +328,7 @@ fn a_partition_that_is_named_twice_is_deleted_once() {
         }],
     });
     let before = bench.log.len();
-    let ticket = bench.ask(request);
+    let ticket = bench.send_request(request);
     assert!(matches!(bench.reply(ticket), Reply::OffsetDelete(r) if r.error_code == 0));
     assert_eq!(bench.log.len(), before + 2, "the group and one tombstone");
 }
@@ -338,18 +338,18 @@ fn groups_that_are_named_twice_are_described_and_deleted_once() {
     let mut bench = Bench::new();
     bench.commit(commit("orders", 0, 1));
     let ids: Vec<Str> = vec!["g".into(), "x".into(), "g".into(), "x".into()];
-    let ticket = bench.ask(Request::DescribeGroups(ids.clone()));
+    let ticket = bench.send_request(Request::DescribeGroups(ids.clone()));
     assert!(matches!(bench.reply(ticket), Reply::DescribeGroups(r) if r.len() == 2));
     let before = bench.log.len();
-    let ticket = bench.ask(Request::DeleteGroups(ids));
+    let ticket = bench.send_request(Request::DeleteGroups(ids));
     assert!(matches!(bench.reply(ticket), Reply::DeleteGroups(r) if r.len() == 2));
     assert_eq!(bench.log.len(), before + 2, "an offset and the group");
 }
 
 #[test]
-fn an_answer_to_offset_fetch_is_bounded() {
+fn the_size_of_an_offset_fetch_response_is_bounded() {
     let mut bench = Bench::with(Settings {
-        answer_bytes_max: 100_000,
+        response_bytes_max: 100_000,
         ..Settings::default()
     });
     let mut some = commit("orders", 0, 1);
@@ -372,10 +372,10 @@ fn an_answer_to_offset_fetch_is_bounded() {
 }
 
 #[test]
-fn all_shards_share_one_room_and_a_shard_that_goes_gives_its_part_back() {
-    let room = Arc::new(CoordinatorMemory::new(20_000));
+fn all_shards_share_one_memory_budget_and_a_dropped_shard_releases_its_part() {
+    let memory_budget = Arc::new(CoordinatorMemory::new(20_000));
     let settings = Settings {
-        room: room.clone(),
+        memory_budget: memory_budget.clone(),
         ..Settings::default()
     };
     let mut one = Bench::with(settings.clone());
@@ -383,35 +383,35 @@ fn all_shards_share_one_room_and_a_shard_that_goes_gives_its_part_back() {
     let mut large = commit("orders", 0, 1);
     large.topics[0].partitions = parts(4, &"m".repeat(4_000));
     assert_eq!(one.commit(large.clone()), ErrorCode::None);
-    let used = room.used();
+    let used = memory_budget.used();
     assert!((16_000..20_000).contains(&used), "{used}");
-    let told = other.commit(large.clone());
-    assert_eq!(told, ErrorCode::InvalidCommitOffsetSize);
-    assert_eq!(room.used(), used);
+    let code = other.commit(large.clone());
+    assert_eq!(code, ErrorCode::InvalidCommitOffsetSize);
+    assert_eq!(memory_budget.used(), used);
     // Members count against the same budget, so this join is rejected.
     let mut heavy = consumer("c");
     heavy.client.host = "h".repeat(4_000).into();
     let ticket = other.send_join(heavy);
-    let told = error(other.join_reply(ticket).error_code);
-    assert_eq!(told, ErrorCode::GroupMaxSizeReached);
+    let code = error(other.join_reply(ticket).error_code);
+    assert_eq!(code, ErrorCode::GroupMaxSizeReached);
     // Existing offsets can still be updated, and the log is always loaded regardless of the budget.
     assert_eq!(one.commit(large.clone()), ErrorCode::None);
     one.restart();
-    assert_eq!(room.used(), used);
+    assert_eq!(memory_budget.used(), used);
     let ids = vec!["g".into()];
-    let ticket = one.ask(Request::DeleteGroups(ids));
+    let ticket = one.send_request(Request::DeleteGroups(ids));
     one.reply(ticket);
-    assert_eq!(room.used(), 0, "exactly what was charged");
+    assert_eq!(memory_budget.used(), 0, "exactly what was charged");
     assert_eq!(other.commit(large), ErrorCode::None);
     other.stable(vec![consumer("c")]);
     drop(other);
-    assert_eq!(room.used(), 0);
+    assert_eq!(memory_budget.used(), 0);
 }
 
 #[test]
-fn groups_that_were_taken_over_beyond_the_room_commit_and_rebalance() {
-    let within = |room: &Arc<CoordinatorMemory>| Settings {
-        room: room.clone(),
+fn groups_loaded_beyond_the_memory_budget_can_still_commit_and_rebalance() {
+    let within = |memory_budget: &Arc<CoordinatorMemory>| Settings {
+        memory_budget: memory_budget.clone(),
         ..Settings::default()
     };
     let (ample, tight) = (
@@ -441,19 +441,19 @@ fn groups_that_were_taken_over_beyond_the_room_commit_and_rebalance() {
 }
 
 #[test]
-fn a_protocol_type_that_its_group_would_hold_uncharged_is_refused() {
+fn an_overlong_protocol_type_is_rejected() {
     let mut bench = Bench::new();
     bench.commit(commit("orders", 0, 1));
     let ticket = bench.send_join(JoinGroup {
         protocol_type: "t".repeat(256).into(),
         ..consumer("c")
     });
-    let told = error(bench.join_reply(ticket).error_code);
-    assert_eq!(told, ErrorCode::InconsistentGroupProtocol);
+    let code = error(bench.join_reply(ticket).error_code);
+    assert_eq!(code, ErrorCode::InconsistentGroupProtocol);
 }
 
 #[test]
-fn tombstones_leave_room_for_the_framing_of_their_batch() {
+fn a_batch_of_tombstones_fits_the_size_limit_including_its_framing() {
     let mut bench = Bench::new();
     for partition in 0..32 {
         // Each key has 32 KiB, so all keys together are just below the batch size limit.
@@ -496,12 +496,12 @@ fn offsets_of_other_kinds_of_groups_are_deleted_only_without_members() {
         requires_known_member_id: false,
         ..consumer("c")
     });
-    let told = delete(&mut bench, "orders");
-    assert_eq!(told, (ErrorCode::NonEmptyGroup, None));
+    let codes = delete(&mut bench, "orders");
+    assert_eq!(codes, (ErrorCode::NonEmptyGroup, None));
 }
 
 #[test]
-fn offsets_of_a_deleted_topic_go_in_batches_that_are_tried_again() {
+fn offsets_of_a_deleted_topic_are_removed_in_batches_with_retries() {
     let mut bench = Bench::new();
     for partition in 0..1_500 {
         bench.commit(commit("orders", partition, 1));
@@ -526,7 +526,7 @@ fn offsets_of_a_deleted_topic_go_in_batches_that_are_tried_again() {
 
 /// Commits three offsets of `orders`: partition 0 with topic id 1, partition 1 with topic id 2, and partition 2 without
 /// a topic id.
-fn of_two_topics(bench: &mut Bench) {
+fn commit_with_two_topic_ids(bench: &mut Bench) {
     for (partition, id) in [(0, Some(1)), (1, Some(2)), (2, None)] {
         let mut one = commit("orders", partition, 5);
         one.topics[0].topic_id = id.map(|byte| TopicId::new(Uuid::from_bytes([byte; 16])));
@@ -539,9 +539,9 @@ fn orders(bench: &mut Bench) -> [i64; 3] {
 }
 
 #[test]
-fn the_offsets_of_a_deleted_topic_go_by_its_id_whenever_they_were_committed() {
+fn offsets_with_the_id_of_a_deleted_topic_are_removed_regardless_of_commit_time() {
     let mut bench = Bench::new();
-    of_two_topics(&mut bench);
+    commit_with_two_topic_ids(&mut bench);
     let id = TopicId::new(Uuid::from_bytes([1; 16]));
     let mut earlier = bench.now();
     earlier.wall = Timestamp::from_millis(earlier.wall.as_millis() - 1);
@@ -557,9 +557,9 @@ fn the_offsets_of_a_deleted_topic_go_by_its_id_whenever_they_were_committed() {
 }
 
 #[test]
-fn a_deletion_that_was_not_carried_out_is_made_up_for_after_loading() {
+fn offsets_of_unknown_topic_ids_are_removed_after_loading() {
     let mut bench = Bench::new();
-    of_two_topics(&mut bench);
+    commit_with_two_topic_ids(&mut bench);
     bench.restart();
     let known = TopicId::new(Uuid::from_bytes([2; 16]));
     bench.shard.unknown_topics(|id| id == known);
@@ -570,7 +570,7 @@ fn a_deletion_that_was_not_carried_out_is_made_up_for_after_loading() {
 }
 
 #[test]
-fn a_batch_of_commits_of_other_groups_does_not_meet() {
+fn commits_of_different_groups_do_not_overwrite_each_other() {
     let mut bench = Bench::new();
     for group in ["a", "b"] {
         let offset = i64::from(group.as_bytes()[0]);

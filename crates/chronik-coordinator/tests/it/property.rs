@@ -138,11 +138,11 @@ struct World {
     pending: BTreeMap<(i64, usize, i32), i64>,
     /// The protocol and leader that the members of each generation received. Static members that replaced another are
     /// left out, because they may receive an old leader id.
-    told: BTreeMap<Generation, (Option<Str>, Str)>,
+    received: BTreeMap<Generation, (Option<Str>, Str)>,
     /// For each generation, the number of the leader's SyncGroup request from which the members' assignments came.
     assigned: BTreeMap<Generation, u64>,
     /// A counter for each group that increases whenever the group is found to be removed.
-    lives: [usize; GROUPS.len()],
+    incarnations: [usize; GROUPS.len()],
     restarts: usize,
     next: i64,
 }
@@ -174,9 +174,9 @@ impl World {
             clients: vec![Client::default(); CLIENTS],
             committed: BTreeMap::new(),
             pending: BTreeMap::new(),
-            told: BTreeMap::new(),
+            received: BTreeMap::new(),
             assigned: BTreeMap::new(),
-            lives: [0; GROUPS.len()],
+            incarnations: [0; GROUPS.len()],
             restarts: 0,
             next: 0,
         }
@@ -243,7 +243,7 @@ impl World {
             }
             Op::DeleteGroup { group } => self.delete(group),
         }
-        self.read_answers();
+        self.read_responses();
         self.check();
     }
 
@@ -270,14 +270,14 @@ impl World {
         for _ in 0..2 {
             for client in &clients {
                 self.join(*client, list);
-                self.read_answers();
+                self.read_responses();
             }
         }
         self.bench.pass(seconds(6));
-        self.read_answers();
+        self.read_responses();
         for client in &clients {
             self.sync(*client, false);
-            self.read_answers();
+            self.read_responses();
         }
     }
 
@@ -303,7 +303,7 @@ impl World {
             let text = format!("{number} {}", m.id);
             (m.id.clone(), Bytes::from(text))
         });
-        let ticket = self.bench.ask(Request::SyncGroup(SyncGroup {
+        let ticket = self.bench.send_request(Request::SyncGroup(SyncGroup {
             group: GROUPS[group].into(),
             generation: generation - i32::from(stale),
             member,
@@ -313,8 +313,8 @@ impl World {
             assignments: assignments.collect(),
         }));
         if stale {
-            let told = error(self.bench.sync_reply(ticket).error_code);
-            assert_ne!(told, ErrorCode::None);
+            let received = error(self.bench.sync_reply(ticket).error_code);
+            assert_ne!(received, ErrorCode::None);
         } else {
             self.clients[client].sync = Some(ticket);
         }
@@ -324,7 +324,7 @@ impl World {
         let Some(member) = self.clients[client].member.clone() else {
             return;
         };
-        let ticket = self.bench.ask(Request::Heartbeat(Heartbeat {
+        let ticket = self.bench.send_request(Request::Heartbeat(Heartbeat {
             group: GROUPS[group_of(client)].into(),
             generation: self.clients[client].generation,
             member,
@@ -342,7 +342,7 @@ impl World {
         let instance = instance_of(client);
         let by_instance = by_instance && instance.is_some();
         let member = self.clients[client].member.take();
-        let ticket = self.bench.ask(Request::LeaveGroup(LeaveGroup {
+        let ticket = self.bench.send_request(Request::LeaveGroup(LeaveGroup {
             group: GROUPS[group_of(client)].into(),
             members: vec![Leaver {
                 member: member.filter(|_| !by_instance),
@@ -389,9 +389,13 @@ impl World {
             ..commit
         };
         commit.topics = crate::bench::commit("t", partition, offset).topics;
-        let told = self.bench.commit(commit.clone());
+        let received = self.bench.commit(commit.clone());
         let expected = allowed && self.bench.fail.is_none();
-        assert_eq!(told == ErrorCode::None, expected, "{told}: {commit:?}");
+        assert_eq!(
+            received == ErrorCode::None,
+            expected,
+            "{received}: {commit:?}"
+        );
         if expected {
             self.committed.insert((group, partition), offset);
         }
@@ -427,7 +431,7 @@ impl World {
     fn delete(&mut self, group: usize) {
         let ticket = self
             .bench
-            .ask(Request::DeleteGroups(vec![GROUPS[group].into()]));
+            .send_request(Request::DeleteGroups(vec![GROUPS[group].into()]));
         let Reply::DeleteGroups(results) = self.bench.reply(ticket) else {
             panic!("another reply");
         };
@@ -437,10 +441,10 @@ impl World {
         }
     }
 
-    fn read_answers(&mut self) {
+    fn read_responses(&mut self) {
         for group in 0..GROUPS.len() {
             if self.view(group).is_none() {
-                self.lives[group] += 1;
+                self.incarnations[group] += 1;
             }
         }
         for client in 0..CLIENTS {
@@ -469,7 +473,7 @@ impl World {
                     assert!(names.collect::<BTreeSet<_>>().contains(&reply.member_id));
                 }
                 if !took_over {
-                    self.check_told(client, (reply.protocol_name, reply.leader));
+                    self.check_join_response(client, (reply.protocol_name, reply.leader));
                 }
             }
             ErrorCode::MemberIdRequired => state.member = Some(reply.member_id),
@@ -484,15 +488,15 @@ impl World {
     }
 
     /// Checks that one coordinator sends the same protocol to all members of a generation.
-    fn check_told(&mut self, client: usize, told: (Option<Str>, Str)) {
+    fn check_join_response(&mut self, client: usize, received: (Option<Str>, Str)) {
         let group = group_of(client);
-        let life = self.lives[group] * 10_000 + self.restarts;
+        let incarnation = self.incarnations[group] * 10_000 + self.restarts;
         let generation = self.clients[client].generation;
         // Static members are skipped, because a static leader gets a new member id when it is replaced.
         if group_of(client) == group && instance_of(client).is_none() {
-            let key = (group, life, generation);
-            let first = self.told.entry(key).or_insert_with(|| told.clone());
-            assert_eq!(first.0, told.0, "the protocol of {key:?}");
+            let key = (group, incarnation, generation);
+            let first = self.received.entry(key).or_insert_with(|| received.clone());
+            assert_eq!(first.0, received.0, "the protocol of {key:?}");
         }
     }
 
@@ -508,7 +512,11 @@ impl World {
             return;
         }
         let number = number_of(&reply.assignment);
-        let key = (group, self.lives[group], self.clients[client].generation);
+        let key = (
+            group,
+            self.incarnations[group],
+            self.clients[client].generation,
+        );
         let first = *self.assigned.entry(key).or_insert(number);
         assert_eq!(first, number, "the assignment of {key:?}");
     }
@@ -579,9 +587,9 @@ impl World {
             numbers.len() <= 1,
             "assignments of several leaders: {numbers:?}"
         );
-        let key = (group, self.lives[group], view.generation);
-        if let (Some(told), Some(held)) = (self.assigned.get(&key), numbers.first()) {
-            assert_eq!(told, held, "the assignment of {key:?}");
+        let key = (group, self.incarnations[group], view.generation);
+        if let (Some(received), Some(held)) = (self.assigned.get(&key), numbers.first()) {
+            assert_eq!(received, held, "the assignment of {key:?}");
         }
     }
 
@@ -589,7 +597,7 @@ impl World {
     fn end(mut self) {
         self.bench.fail = None;
         self.bench.pass(seconds(7_200));
-        self.read_answers();
+        self.read_responses();
         for (number, client) in self.clients.iter().enumerate() {
             assert_eq!((client.join, client.sync), (None, None), "client {number}");
         }
@@ -619,7 +627,7 @@ proptest! {
     })]
 
     #[test]
-    fn random_histories_keep_what_is_promised(ops in prop::collection::vec(op(), 1..120)) {
+    fn random_histories_keep_the_offset_and_assignment_invariants(ops in prop::collection::vec(op(), 1..120)) {
         let mut world = World::new();
         for op in &ops {
             world.apply(op);

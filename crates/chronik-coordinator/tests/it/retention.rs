@@ -13,12 +13,12 @@ const WEEK: Duration = Duration::from_secs(7 * 86_400);
 const CHECK: Duration = Duration::from_secs(600);
 
 /// Advances the clock by `time` while the member keeps its session alive with heartbeats.
-fn live(bench: &mut Bench, member: &Str, generation: i32, time: Duration) {
+fn keep_alive(bench: &mut Bench, member: &Str, generation: i32, time: Duration) {
     let step = seconds(1_500);
     for _ in 0..time.as_secs().div_ceil(step.as_secs()) {
         bench.pass(step);
-        let told = bench.heartbeat(member, generation);
-        assert_eq!(told, ErrorCode::None);
+        let code = bench.heartbeat(member, generation);
+        assert_eq!(code, ErrorCode::None);
     }
 }
 
@@ -52,7 +52,7 @@ fn offsets_of_an_empty_group_expire_a_week_after_the_last_member_left() {
     bench.commit(commit("orders", 0, 1));
     bench.commit(commit("payments", 0, 1));
     let (ids, generation) = bench.stable(vec![long_lived("one")]);
-    live(&mut bench, &ids[0], generation, WEEK / 2);
+    keep_alive(&mut bench, &ids[0], generation, WEEK / 2);
     bench.leave(&[(Some(&ids[0]), None)]);
     bench.restart();
     bench.pass(WEEK - seconds(1));
@@ -63,30 +63,30 @@ fn offsets_of_an_empty_group_expire_a_week_after_the_last_member_left() {
 }
 
 #[test]
-fn offsets_of_topics_that_are_read_stay_and_of_others_expire() {
+fn only_offsets_of_unsubscribed_topics_expire_in_a_stable_group() {
     let mut bench = Bench::new();
     bench.commit(commit("orders", 0, 1));
     bench.commit(commit("payments", 0, 1));
     let (ids, generation) = bench.stable(vec![long_lived("one")]);
-    live(&mut bench, &ids[0], generation, WEEK + CHECK * 4);
+    keep_alive(&mut bench, &ids[0], generation, WEEK + CHECK * 4);
     assert_eq!(bench.fetch("orders", 0), 1);
     assert_eq!(bench.fetch("payments", 0), -1);
     assert_eq!(bench.state(), "Stable");
 }
 
 #[test]
-fn nothing_expires_of_a_group_whose_subscriptions_nobody_can_read() {
+fn no_offset_expires_in_a_group_whose_subscriptions_cannot_be_parsed() {
     let mut bench = Bench::new();
     bench.commit(commit("orders", 0, 1));
     let mut join = long_lived("one");
     join.protocols[0].metadata = b"\0".as_slice().into();
     let (ids, generation) = bench.stable(vec![join]);
-    live(&mut bench, &ids[0], generation, WEEK * 2);
+    keep_alive(&mut bench, &ids[0], generation, WEEK * 2);
     assert_eq!(bench.fetch("orders", 0), 1);
 }
 
 #[test]
-fn what_expires_goes_in_batches_that_fit() {
+fn tombstones_of_expired_offsets_are_batched_within_the_size_limit() {
     let mut bench = Bench::with(Settings {
         batch_bytes_max: 2_000,
         ..Settings::default()
@@ -97,12 +97,12 @@ fn what_expires_goes_in_batches_that_fit() {
     bench.pass(WEEK + CHECK * 2);
     assert_eq!(bench.state(), "Dead");
     assert_eq!(bench.shard.facts().offsets, 0);
-    assert!(bench.largest_batch > 1_900, "they go together");
+    assert!(bench.largest_batch > 1_900, "tombstones share a batch");
     assert!(bench.largest_batch <= 2_000);
 }
 
 #[test]
-fn after_a_start_groups_are_looked_at_one_after_the_other() {
+fn the_expiry_checks_of_groups_are_spread_out_after_a_restart() {
     let mut bench = Bench::new();
     for group in 0..200 {
         bench.commit(OffsetCommit {
@@ -123,7 +123,7 @@ fn after_a_start_groups_are_looked_at_one_after_the_other() {
 }
 
 #[test]
-fn an_offset_with_an_expiry_of_its_own_goes_then() {
+fn an_offset_with_its_own_retention_expires_after_that_time() {
     let mut bench = Bench::new();
     bench.commit(OffsetCommit {
         retention: Some(CHECK * 3),
@@ -139,7 +139,7 @@ fn an_offset_with_an_expiry_of_its_own_goes_then() {
 }
 
 #[test]
-fn what_could_not_be_appended_expires_later() {
+fn expiry_is_retried_after_a_failed_append() {
     let mut bench = Bench::new();
     bench.commit(commit("orders", 0, 1));
     bench.fail = Some(AppendFailed::Storage);
@@ -151,7 +151,7 @@ fn what_could_not_be_appended_expires_later() {
 }
 
 #[test]
-fn many_expired_offsets_go_in_several_batches() {
+fn many_expired_offsets_are_deleted_in_several_batches() {
     let mut bench = Bench::new();
     for partition in 0..2_500 {
         bench.commit(commit("orders", partition, 1));
@@ -174,7 +174,7 @@ fn an_empty_group_without_offsets_is_removed_at_the_next_check() {
 }
 
 #[test]
-fn a_group_of_which_only_ids_were_asked_for_is_removed_once_they_are_void() {
+fn a_group_with_only_pending_members_is_removed_once_they_time_out() {
     let mut bench = Bench::new();
     bench.get_id(long_lived("one"));
     bench.pass(CHECK * 2);
@@ -186,7 +186,7 @@ fn a_group_of_which_only_ids_were_asked_for_is_removed_once_they_are_void() {
 }
 
 #[test]
-fn a_group_whose_offsets_were_deleted_while_it_had_members_goes_though_it_cannot_be_stored() {
+fn an_unstored_group_without_offsets_is_removed_even_if_appends_fail() {
     let mut bench = Bench::new();
     // The group is created by a commit, so the log has no record of the group itself.
     bench.commit(commit("orders", 0, 1));

@@ -32,7 +32,7 @@ fn send(
         member_epoch,
         rack_id: None,
         subscribed_topic_names: (!topics.is_empty())
-            .then(|| topics.iter().map(|it| (*it).into()).collect()),
+            .then(|| topics.iter().map(|topic| (*topic).into()).collect()),
     };
     let client = Client {
         id: "app".into(),
@@ -58,7 +58,7 @@ fn beat(bench: &mut Bench, member: &str, epoch: i32) -> String {
 fn operate(bench: &mut Bench, topic: usize, operation: ShareOperation) -> ShareResult {
     let request = ShareRequest::Operate(vec![(topic_id(topic), PartitionId::new(0), operation)]);
     match bench.call(Request::Share("g".into(), request)) {
-        Reply::ShareResults(results) => results.map_err(|it| it.code)?.remove(0),
+        Reply::ShareResults(results) => results.map_err(|refusal| refusal.code)?.remove(0),
         other => panic!("{other:?}"),
     }
 }
@@ -108,10 +108,20 @@ fn admin(bench: &mut Bench, request: ShareRequest) -> Result<Vec<Progress>, Erro
     let Reply::ShareOffsets(offsets) = bench.call(Request::Share("g".into(), request)) else {
         panic!("another reply");
     };
-    let offsets = offsets.map_err(|it| it.code)?.into_iter().map(|it| {
-        let topic = (0..3).find(|index| topic_id(*index) == it.topic).unwrap();
-        (topic, it.partition.get(), it.start.get(), it.finished)
-    });
+    let offsets = offsets
+        .map_err(|refusal| refusal.code)?
+        .into_iter()
+        .map(|offset| {
+            let topic = (0..3)
+                .find(|index| topic_id(*index) == offset.topic)
+                .unwrap();
+            (
+                topic,
+                offset.partition.get(),
+                offset.start.get(),
+                offset.finished,
+            )
+        });
     Ok(offsets.collect())
 }
 
@@ -178,14 +188,17 @@ fn the_assignor_covers_every_partition_and_member_evenly_and_moves_few() {
             let after = (1..=members).map(|member| {
                 let response = send(bench, &member.to_string(), 0, &["orders"]);
                 let topics = response.assignment.unwrap().topic_partitions.into_iter();
-                topics.flat_map(|it| it.partitions).collect()
+                topics.flat_map(|topic| topic.partitions).collect()
             });
             let after: Vec<BTreeSet<i32>> = after.collect();
             let sizes = || after.iter().map(BTreeSet::len);
             let (least, most) = (sizes().min().unwrap(), sizes().max().unwrap());
             assert!(least >= 1 && most - least <= 1, "{after:?}");
             for partition in (0..).take(partitions) {
-                let sharing = after.iter().filter(|it| it.contains(&partition)).count();
+                let sharing = after
+                    .iter()
+                    .filter(|assigned| assigned.contains(&partition))
+                    .count();
                 assert!(
                     (1..=members.div_ceil(partitions)).contains(&sharing),
                     "{after:?}"
@@ -225,7 +238,7 @@ fn only_the_leader_that_loaded_last_may_write() {
 }
 
 #[test]
-fn an_overtaken_snapshot_or_a_failed_append_changes_nothing() {
+fn an_outdated_snapshot_or_a_failed_append_changes_nothing() {
     let (bench, owner) = &mut loaded(Settings::default());
     for (sequence, start, stored) in [
         (2, 30, 30),
@@ -355,7 +368,7 @@ fn a_share_group_and_a_group_of_another_type_exclude_each_other() {
 
 /// Every later release must load the sample.
 #[test]
-fn the_records_are_those_of_the_sample_and_give_the_same_state_when_compacted() {
+fn the_records_match_the_sample_and_give_the_same_state_when_compacted() {
     let written = &mut start(Settings::default());
     written.set_cluster_at(ChronikVersion::Groups, [4, 0, 0], Duration::ZERO);
     join(written, "a");
@@ -371,7 +384,7 @@ fn the_records_are_those_of_the_sample_and_give_the_same_state_when_compacted() 
         written
             .log
             .iter()
-            .any(|it| it.key.starts_with(&10_000_i16.to_be_bytes()))
+            .any(|record| record.key.starts_with(&10_000_i16.to_be_bytes()))
     );
 
     let describe = || Request::DescribeShareGroups(vec!["g".into()]);
@@ -403,7 +416,7 @@ fn first_offset(bench: &mut Bench, partition: i32) -> i64 {
 
 /// Every later release must load the sample.
 #[test]
-fn a_partition_that_is_added_to_a_topic_of_the_group_starts_at_offset_0_and_no_other() {
+fn only_a_partition_added_after_the_group_began_to_read_starts_at_offset_0() {
     let (written, _) = &mut loaded(Settings::default());
     let sample = expect_file!["share/records-level-9.txt"];
     sample.assert_eq(&written.log_as_hex());
@@ -427,7 +440,13 @@ fn a_group_from_before_the_upgrade_skips_no_partition_that_is_added_afterwards()
     let bench = &mut start(Settings::default());
     bench.set_cluster_at(ChronikVersion::Registry, [2, 0, 0], Duration::ZERO);
     join(bench, "a");
-    assert_eq!([0, 1].map(|it| first_offset(bench, it)), [10, 10]);
+    assert_eq!(
+        [0, 1].map(|partition| first_offset(bench, partition)),
+        [10, 10]
+    );
     bench.set_cluster([4, 0, 0], Duration::ZERO);
-    assert_eq!([3, 2].map(|it| first_offset(bench, it)), [0, 0]);
+    assert_eq!(
+        [3, 2].map(|partition| first_offset(bench, partition)),
+        [0, 0]
+    );
 }

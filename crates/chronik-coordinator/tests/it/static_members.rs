@@ -24,18 +24,18 @@ fn a_new_process_takes_over_its_instance_without_a_rebalance() {
     for _ in 0..2 {
         let ticket = bench.send_sync(&new, generation, &[]);
         assert_eq!(bench.sync_reply(ticket).assignment, "part");
-        let told = bench.heartbeat_of(&ids[1], Some("j"), generation);
-        assert_eq!(told, ErrorCode::FencedInstanceId);
-        let told = bench.heartbeat(&ids[1], generation);
-        assert_eq!(told, ErrorCode::UnknownMemberId);
-        let told = bench.heartbeat_of(&new, Some("j"), generation);
-        assert_eq!(told, ErrorCode::None);
+        let result = bench.heartbeat_of(&ids[1], Some("j"), generation);
+        assert_eq!(result, ErrorCode::FencedInstanceId);
+        let result = bench.heartbeat(&ids[1], generation);
+        assert_eq!(result, ErrorCode::UnknownMemberId);
+        let result = bench.heartbeat_of(&new, Some("j"), generation);
+        assert_eq!(result, ErrorCode::None);
         bench.restart();
     }
 }
 
 #[test]
-fn a_leader_that_came_back_is_told_to_skip_the_assignment_if_it_can_be() {
+fn a_returning_static_leader_skips_the_assignment_if_its_client_supports_that() {
     for can_skip in [true, false] {
         let mut bench = Bench::new();
         let joins = vec![static_consumer("i"), static_consumer("j")];
@@ -53,7 +53,10 @@ fn a_leader_that_came_back_is_told_to_skip_the_assignment_if_it_can_be() {
             assert_eq!(reply.leader, leader);
             assert_eq!(reply.members.len(), 2);
         } else {
-            assert_eq!(reply.leader, ids[0], "it takes itself for a follower");
+            assert_eq!(
+                reply.leader, ids[0],
+                "the old leader id makes it act as a follower"
+            );
             assert_eq!(reply.members.len(), 0);
         }
     }
@@ -72,8 +75,8 @@ fn a_takeover_that_changes_the_protocol_begins_a_rebalance() {
         ..static_consumer("j")
     });
     assert!(!bench.is_answered(ticket));
-    let told = bench.heartbeat(&ids[0], generation);
-    assert_eq!(told, ErrorCode::RebalanceInProgress);
+    let result = bench.heartbeat(&ids[0], generation);
+    assert_eq!(result, ErrorCode::RebalanceInProgress);
     bench.send_join(JoinGroup {
         member: Some(ids[0].clone()),
         ..both("i")
@@ -91,8 +94,8 @@ fn a_takeover_while_the_leader_assigns_begins_a_rebalance() {
     let (first, second) = (bench.join_reply(first), bench.join_reply(second));
     let waits = bench.send_sync(&second.member_id, 1, &[]);
     let ticket = bench.send_join(static_consumer("j"));
-    let told = error(bench.sync_reply(waits).error_code);
-    assert_eq!(told, ErrorCode::FencedInstanceId);
+    let result = error(bench.sync_reply(waits).error_code);
+    assert_eq!(result, ErrorCode::FencedInstanceId);
     bench.send_join(JoinGroup {
         member: Some(first.member_id),
         ..static_consumer("i")
@@ -101,12 +104,12 @@ fn a_takeover_while_the_leader_assigns_begins_a_rebalance() {
 }
 
 #[test]
-fn of_two_processes_with_one_instance_the_one_that_waits_is_fenced() {
+fn a_second_join_with_the_same_instance_id_fences_the_waiting_one() {
     let mut bench = Bench::new();
     let first = bench.send_join(static_consumer("i"));
     let second = bench.send_join(static_consumer("i"));
-    let told = error(bench.join_reply(first).error_code);
-    assert_eq!(told, ErrorCode::FencedInstanceId);
+    let result = error(bench.join_reply(first).error_code);
+    assert_eq!(result, ErrorCode::FencedInstanceId);
     bench.pass(seconds(6));
     let reply = bench.join_reply(second);
     assert_eq!(reply.generation_id, 1);
@@ -129,12 +132,15 @@ fn a_static_member_stays_until_its_session_ends_though_it_does_not_join_again() 
     bench.pass(seconds(60));
     let reply = bench.join_reply(ticket);
     assert_eq!(reply.generation_id, generation + 1);
-    assert_eq!(reply.leader, ids[1], "who joined leads");
+    assert_eq!(
+        reply.leader, ids[1],
+        "the member that rejoined is the leader"
+    );
     assert_eq!(bench.group().members.len(), 2);
 }
 
 #[test]
-fn static_members_that_give_no_time_to_join_are_waited_for_all_the_same() {
+fn a_static_member_with_a_zero_rebalance_timeout_stays_until_its_session_ends() {
     let mut bench = Bench::new();
     let hasty = |instance| JoinGroup {
         rebalance_timeout: seconds(0),
@@ -156,7 +162,7 @@ fn static_members_that_give_no_time_to_join_are_waited_for_all_the_same() {
 fn a_known_static_member_joins_under_its_id_and_no_other() {
     let mut bench = Bench::new();
     let (ids, generation) = bench.stable(vec![static_consumer("i"), static_consumer("j")]);
-    let mut told = |member: &str, instance: &str| {
+    let mut result = |member: &str, instance: &str| {
         let ticket = bench.send_join(JoinGroup {
             member: Some(member.into()),
             ..static_consumer(instance)
@@ -164,25 +170,25 @@ fn a_known_static_member_joins_under_its_id_and_no_other() {
         let reply = bench.join_reply(ticket);
         (error(reply.error_code), reply.generation_id)
     };
-    assert_eq!(told(&ids[1], "j"), (ErrorCode::None, generation));
+    assert_eq!(result(&ids[1], "j"), (ErrorCode::None, generation));
     let fenced = (ErrorCode::FencedInstanceId, -1);
-    assert_eq!(told("old", "j"), fenced);
+    assert_eq!(result("old", "j"), fenced);
     let unknown = (ErrorCode::UnknownMemberId, -1);
-    assert_eq!(told("old", "k"), unknown);
+    assert_eq!(result("old", "k"), unknown);
 }
 
 #[test]
-fn a_takeover_that_cannot_be_stored_leaves_the_old_one_in_place() {
+fn a_takeover_that_cannot_be_stored_leaves_the_old_member_in_place() {
     let mut bench = Bench::new();
     let (ids, generation) = bench.stable(vec![static_consumer("i"), static_consumer("j")]);
     bench.fail = Some(AppendFailed::NotEnoughReplicas);
     let ticket = bench.send_join(static_consumer("j"));
     let reply = bench.join_reply(ticket);
-    let told = error(reply.error_code);
-    assert_eq!(told, ErrorCode::CoordinatorNotAvailable);
+    let result = error(reply.error_code);
+    assert_eq!(result, ErrorCode::CoordinatorNotAvailable);
     assert_eq!(reply.member_id, "");
-    let told = bench.heartbeat_of(&ids[1], Some("j"), generation);
-    assert_eq!(told, ErrorCode::None);
+    let result = bench.heartbeat_of(&ids[1], Some("j"), generation);
+    assert_eq!(result, ErrorCode::None);
     assert_eq!(bench.state(), "Stable");
     bench.fail = None;
     let ticket = bench.send_join(static_consumer("j"));

@@ -10,7 +10,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, PartitionId, TopicId, Uuid};
 use crate::bench::{Bench, commit, consumer, error, protocol, seconds};
 
 #[test]
-fn after_a_restart_a_member_is_what_the_last_record_says() {
+fn after_a_restart_a_member_is_restored_from_the_last_record() {
     let mut bench = Bench::new();
     let both = |topic| JoinGroup {
         protocols: vec![protocol("range", &[topic]), protocol("sticky", &[topic])],
@@ -36,11 +36,11 @@ fn after_a_restart_a_member_is_what_the_last_record_says() {
         protocol: None,
         assignments: vec![(ids[0].clone(), b"part".as_slice().into())],
     };
-    let ticket = bench.ask(Request::SyncGroup(sync));
+    let ticket = bench.send_request(Request::SyncGroup(sync));
     assert_eq!(bench.sync_reply(ticket).error_code, 0);
 
     let deletable = |bench: &mut Bench, topic: &str| {
-        let ticket = bench.ask(Request::OffsetDelete(OffsetDelete {
+        let ticket = bench.send_request(Request::OffsetDelete(OffsetDelete {
             group: "g".into(),
             topics: vec![DeleteTopic {
                 name: topic.into(),
@@ -69,9 +69,9 @@ fn after_a_restart_a_member_is_what_the_last_record_says() {
         requires_known_member_id: false,
         ..consumer("two")
     });
-    let told = error(bench.join_reply(refused).error_code);
+    let code = error(bench.join_reply(refused).error_code);
     assert_eq!(
-        told,
+        code,
         ErrorCode::InconsistentGroupProtocol,
         "only sticky is known"
     );
@@ -80,11 +80,14 @@ fn after_a_restart_a_member_is_what_the_last_record_says() {
         requires_known_member_id: false,
         ..consumer("two")
     });
-    assert!(!bench.is_answered(joins), "it waits for the other");
+    assert!(
+        !bench.is_answered(joins),
+        "the join waits for the other member"
+    );
 }
 
 #[test]
-fn what_a_member_supports_besides_the_chosen_protocol_outlives_the_storing() {
+fn storing_a_group_keeps_the_other_protocols_that_its_members_support() {
     let mut bench = Bench::new();
     bench.stable(vec![JoinGroup {
         protocols: vec![protocol("range", &["t"]), protocol("sticky", &["t"])],
@@ -95,11 +98,14 @@ fn what_a_member_supports_besides_the_chosen_protocol_outlives_the_storing() {
         requires_known_member_id: false,
         ..consumer("two")
     });
-    assert!(!bench.is_answered(joins), "it is let in, and waits");
+    assert!(
+        !bench.is_answered(joins),
+        "the join is accepted and waits for the rebalance"
+    );
 }
 
 #[test]
-fn records_are_those_of_kafka() {
+fn records_have_kafkas_format() {
     let mut bench = Bench::new();
     let mut one = commit("orders", 3, 42);
     one.topics[0].partitions[0].leader_epoch = Some(LeaderEpoch::new(7));
@@ -149,7 +155,7 @@ fn records_are_those_of_kafka() {
 }
 
 #[test]
-fn an_offset_that_expires_is_of_version_1_and_a_topic_id_is_kept() {
+fn an_offset_with_its_own_expiry_is_stored_in_version_1_and_a_topic_id_is_kept() {
     let mut bench = Bench::new();
     bench.commit(OffsetCommit {
         retention: Some(seconds(60)),
@@ -171,17 +177,17 @@ fn an_offset_that_expires_is_of_version_1_and_a_topic_id_is_kept() {
 }
 
 #[test]
-fn what_tells_of_the_log_waits_for_the_log() {
+fn responses_that_depend_on_the_log_wait_for_its_commit() {
     let mut bench = Bench::new();
-    let ticket = bench.ask(Request::OffsetCommit(commit("orders", 0, 1)));
+    let ticket = bench.send_request(Request::OffsetCommit(commit("orders", 0, 1)));
     assert_eq!(bench.after(ticket), After::Commit);
-    let ticket = bench.ask(Request::DescribeGroups(vec!["g".into()]));
+    let ticket = bench.send_request(Request::DescribeGroups(vec!["g".into()]));
     assert_eq!(bench.after(ticket), After::Commit);
     let refused = OffsetCommit {
         generation: Some(3),
         ..commit("orders", 0, 1)
     };
-    let ticket = bench.ask(Request::OffsetCommit(refused));
+    let ticket = bench.send_request(Request::OffsetCommit(refused));
     assert_eq!(bench.after(ticket), After::Now);
     // The first join creates the group, which writes a record.
     let ticket = bench.send_join(JoinGroup {
@@ -200,7 +206,7 @@ fn what_tells_of_the_log_waits_for_the_log() {
         instance: None,
         reason: None,
     };
-    let ticket = bench.ask(Request::LeaveGroup(LeaveGroup {
+    let ticket = bench.send_request(Request::LeaveGroup(LeaveGroup {
         group: "g".into(),
         members: vec![last],
     }));
@@ -208,18 +214,18 @@ fn what_tells_of_the_log_waits_for_the_log() {
 }
 
 #[test]
-fn a_group_that_cannot_be_stored_does_not_come_to_be() {
+fn a_group_that_cannot_be_stored_is_not_created() {
     let mut bench = Bench::new();
     bench.fail = Some(AppendFailed::NotLeader);
     let ticket = bench.send_join(consumer("c"));
-    let told = error(bench.join_reply(ticket).error_code);
-    assert_eq!(told, ErrorCode::NotCoordinator);
+    let code = error(bench.join_reply(ticket).error_code);
+    assert_eq!(code, ErrorCode::NotCoordinator);
     assert_eq!(bench.state(), "Dead");
     assert_eq!(bench.shard.facts().held_bytes, 0);
 }
 
 #[test]
-fn an_assignment_that_cannot_be_stored_is_taken_back_and_the_group_tries_again() {
+fn an_assignment_that_cannot_be_stored_is_discarded_and_the_group_rebalances() {
     let mut bench = Bench::new();
     let (leader, one) = bench.join_with_id(consumer("one"));
     let (follower, two) = bench.join_with_id(consumer("two"));
@@ -230,12 +236,12 @@ fn an_assignment_that_cannot_be_stored_is_taken_back_and_the_group_tries_again()
     bench.fail = Some(AppendFailed::TimedOut);
     let leads = bench.send_sync(&leader, 1, &[(&leader, "A"), (&follower, "B")]);
     for ticket in [waits, leads] {
-        let told = error(bench.sync_reply(ticket).error_code);
-        assert_eq!(told, ErrorCode::CoordinatorNotAvailable);
+        let code = error(bench.sync_reply(ticket).error_code);
+        assert_eq!(code, ErrorCode::CoordinatorNotAvailable);
     }
     bench.fail = None;
-    let told = bench.heartbeat(&leader, 1);
-    assert_eq!(told, ErrorCode::RebalanceInProgress);
+    let code = bench.heartbeat(&leader, 1);
+    assert_eq!(code, ErrorCode::RebalanceInProgress);
     for member in bench.group().members {
         assert_eq!(member.assignment, "");
     }
@@ -249,7 +255,7 @@ fn an_assignment_that_cannot_be_stored_is_taken_back_and_the_group_tries_again()
 }
 
 #[test]
-fn assignments_beyond_what_members_may_hold_are_refused() {
+fn assignments_beyond_the_memory_limit_for_members_are_rejected() {
     let mut bench = Bench::with(Settings {
         held_bytes_max: 2_000,
         ..Settings::default()
@@ -259,13 +265,13 @@ fn assignments_beyond_what_members_may_hold_are_refused() {
     bench.join_reply(one);
     let large: &'static str = "x".repeat(2_000).leak();
     let ticket = bench.send_sync(&leader, 1, &[(&leader, large)]);
-    let told = error(bench.sync_reply(ticket).error_code);
-    assert_eq!(told, ErrorCode::UnknownServerError);
+    let code = error(bench.sync_reply(ticket).error_code);
+    assert_eq!(code, ErrorCode::UnknownServerError);
     assert_eq!(bench.state(), "PreparingRebalance");
 }
 
 #[test]
-fn a_commit_that_cannot_be_appended_is_not_kept_and_says_why() {
+fn a_commit_that_cannot_be_appended_is_discarded_with_the_matching_error_code() {
     let cases = [
         (
             AppendFailed::UnknownTopicOrPartition,
@@ -287,12 +293,12 @@ fn a_commit_that_cannot_be_appended_is_not_kept_and_says_why() {
         bench.fail = Some(failed);
         assert_eq!(bench.commit(commit("orders", 0, 2)), expected);
         assert_eq!(bench.fetch("orders", 0), 1);
-        let ticket = bench.ask(Request::DeleteGroups(vec!["g".into()]));
+        let ticket = bench.send_request(Request::DeleteGroups(vec!["g".into()]));
         let Reply::DeleteGroups(results) = bench.reply(ticket) else {
             panic!("another reply");
         };
-        let told = error(results[0].error_code);
-        assert_eq!(told, failed.coordinator_error());
+        let code = error(results[0].error_code);
+        assert_eq!(code, failed.coordinator_error());
         assert_eq!(bench.fetch("orders", 0), 1, "nothing is deleted");
     }
 }
@@ -313,7 +319,7 @@ fn a_group_that_could_not_be_stored_as_empty_is_empty_all_the_same() {
 }
 
 #[test]
-fn a_new_coordinator_knows_members_offsets_and_assignments_and_gives_whole_sessions() {
+fn a_new_coordinator_restores_members_and_assignments_and_restarts_the_sessions() {
     let mut bench = Bench::new();
     let (ids, generation) = bench.stable(vec![consumer("one"), consumer("two")]);
     bench.pass(seconds(9));
@@ -337,16 +343,16 @@ fn a_new_coordinator_knows_members_offsets_and_assignments_and_gives_whole_sessi
 }
 
 #[test]
-fn who_waits_when_the_coordinator_goes_is_told() {
+fn a_waiting_join_gets_not_coordinator_when_the_shard_unloads() {
     let mut bench = Bench::new();
     let (_, joins) = bench.join_with_id(consumer("c"));
     bench.restart();
-    let told = error(bench.join_reply(joins).error_code);
-    assert_eq!(told, ErrorCode::NotCoordinator);
+    let code = error(bench.join_reply(joins).error_code);
+    assert_eq!(code, ErrorCode::NotCoordinator);
 }
 
 #[test]
-fn records_that_cannot_be_read_are_said_and_passed_over() {
+fn unreadable_records_are_reported_and_skipped() {
     let mut shard = GroupShard::new(Settings::default());
     let mut replay = |key: Option<&'static [u8]>, value: Option<&'static [u8]>| {
         let (key, value) = (key.map(Into::into), value.map(Into::into));

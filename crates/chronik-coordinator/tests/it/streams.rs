@@ -47,7 +47,7 @@ impl ClusterMetadata for Cluster {
     }
 
     fn topic(&self, name: &str) -> Option<(TopicId, usize)> {
-        let index = self.topics.iter().position(|it| it.0 == name)?;
+        let index = self.topics.iter().position(|topic| topic.0 == name)?;
         Some((topic_id(index), self.topics[index].1))
     }
 
@@ -66,7 +66,11 @@ impl ClusterMetadata for Cluster {
 }
 
 fn set_topics(bench: &mut Bench, topics: &[(&'static str, usize)], config: StreamsConfig) {
-    let version = bench.cluster.as_ref().map_or(0, |it| it.version()) + 1;
+    let version = bench
+        .cluster
+        .as_ref()
+        .map_or(0, |previous| previous.version())
+        + 1;
     let cluster = Arc::new(Cluster {
         version,
         topics: topics.to_vec(),
@@ -98,7 +102,7 @@ fn internal(name: &str, partitions: i32) -> TopicInfo {
 fn reading(id: &str, topics: &[&str]) -> Subtopology {
     Subtopology {
         subtopology_id: id.into(),
-        source_topics: topics.iter().map(|it| (*it).into()).collect(),
+        source_topics: topics.iter().map(|topic| (*topic).into()).collect(),
         ..Subtopology::default()
     }
 }
@@ -140,12 +144,12 @@ fn beat(member: &str, member_epoch: i32) -> Beat {
 
 fn owning(member: &str, epoch: i32, owned: &Tasks) -> Beat {
     let ids = |is_active: bool| {
-        let tasks = owned.iter().filter(|it| it.2 == is_active);
+        let tasks = owned.iter().filter(|task| task.2 == is_active);
         Some(
             tasks
-                .map(|it| TaskIds {
-                    subtopology_id: it.0.clone(),
-                    partitions: vec![it.1],
+                .map(|task| TaskIds {
+                    subtopology_id: task.0.clone(),
+                    partitions: vec![task.1],
                 })
                 .collect(),
         )
@@ -188,7 +192,7 @@ fn assigned(response: &Response) -> Option<Tasks> {
             tasks.extend(
                 ids.partitions
                     .iter()
-                    .map(|it| (ids.subtopology_id.clone(), *it, is_active)),
+                    .map(|partition| (ids.subtopology_id.clone(), *partition, is_active)),
             );
         }
     }
@@ -197,7 +201,7 @@ fn assigned(response: &Response) -> Option<Tasks> {
 
 /// Sends a heartbeat and returns the response as text: the error, or the epoch, the tasks (standbys in parentheses) and
 /// the status codes.
-fn say(bench: &mut Bench, beat: Beat) -> String {
+fn exchange(bench: &mut Bench, beat: Beat) -> String {
     let (response, _) = send(bench, beat);
     if response.error_code != 0 {
         return error(response.error_code).name().to_owned();
@@ -235,7 +239,7 @@ fn targets(bench: &mut Bench) -> Vec<Tasks> {
                 tasks.extend(
                     ids.partitions
                         .iter()
-                        .map(|it| (ids.subtopology_id.clone(), *it, is_active)),
+                        .map(|partition| (ids.subtopology_id.clone(), *partition, is_active)),
                 );
             }
         }

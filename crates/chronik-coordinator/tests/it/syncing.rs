@@ -39,7 +39,7 @@ fn a_follower_waits_for_the_leaders_assignment() {
 fn two_thousand_members_form_a_generation() {
     let mut bench = Bench::new();
     let waiting: Vec<_> = (0..2_000)
-        .map(|_| bench.join_quietly(consumer("c")))
+        .map(|_| bench.join_unchecked(consumer("c")))
         .collect();
     bench.pass(seconds(6));
     let replies: Vec<_> = waiting.into_iter().map(|t| bench.join_reply(t)).collect();
@@ -47,18 +47,18 @@ fn two_thousand_members_form_a_generation() {
     let assignments: Vec<_> = replies.iter().map(|r| (&r.member_id, "part")).collect();
     let ticket = bench.send_sync(&leader, 1, &assignments);
     assert_eq!(bench.sync_reply(ticket).assignment, "part");
-    let told: usize = replies.iter().map(|r| r.members.len()).sum();
-    assert_eq!(told, 2_000, "the leader is told of all, others of nobody");
+    let result: usize = replies.iter().map(|r| r.members.len()).sum();
+    assert_eq!(result, 2_000, "only the leader receives the member list");
     assert_eq!(bench.group().members.len(), 2_000);
     assert_eq!(bench.shard.facts().stable, 1);
 }
 
 #[test]
-fn whom_the_leader_left_out_has_an_empty_assignment() {
+fn a_member_that_the_leader_left_out_gets_an_empty_assignment() {
     let mut bench = Bench::new();
     let [leader, follower] = joined(&mut bench);
-    let stranger = Str::from("stranger");
-    bench.send_sync(&leader, 1, &[(&leader, "A"), (&stranger, "C")]);
+    let non_member = Str::from("stranger");
+    bench.send_sync(&leader, 1, &[(&leader, "A"), (&non_member, "C")]);
     let ticket = bench.send_sync(&follower, 1, &[]);
     assert_eq!(bench.sync_reply(ticket).assignment, "");
     assert_eq!(bench.group().members.len(), 2);
@@ -117,28 +117,28 @@ fn a_sync_is_refused_as_kafka_refuses_it() {
         (other_protocol, ErrorCode::InconsistentGroupProtocol),
     ];
     for (sync, expected) in cases {
-        let ticket = bench.ask(Request::SyncGroup(sync.clone()));
-        let told = error(bench.sync_reply(ticket).error_code);
-        assert_eq!(told, expected, "{sync:?}");
+        let ticket = bench.send_request(Request::SyncGroup(sync.clone()));
+        let result = error(bench.sync_reply(ticket).error_code);
+        assert_eq!(result, expected, "{sync:?}");
     }
 }
 
 #[test]
-fn a_rebalance_takes_those_back_who_wait_for_an_assignment() {
+fn a_new_rebalance_fails_the_sync_requests_that_wait_for_an_assignment() {
     let mut bench = Bench::new();
     let [leader, follower] = joined(&mut bench);
     let waits = bench.send_sync(&follower, 1, &[]);
     let (_, third) = bench.join_with_id(consumer("three"));
-    let told = error(bench.sync_reply(waits).error_code);
-    assert_eq!(told, ErrorCode::RebalanceInProgress);
+    let result = error(bench.sync_reply(waits).error_code);
+    assert_eq!(result, ErrorCode::RebalanceInProgress);
     let late = bench.send_sync(&leader, 1, &[(&leader, "A")]);
-    let told = error(bench.sync_reply(late).error_code);
-    assert_eq!(told, ErrorCode::RebalanceInProgress);
+    let result = error(bench.sync_reply(late).error_code);
+    assert_eq!(result, ErrorCode::RebalanceInProgress);
     assert!(!bench.is_answered(third));
 }
 
 #[test]
-fn a_join_that_was_not_heard_is_answered_again_while_the_leader_assigns() {
+fn a_join_retried_while_the_leader_assigns_gets_the_same_generation() {
     let mut bench = Bench::new();
     let [leader, follower] = joined(&mut bench);
     for (id, members) in [(&leader, 2), (&follower, 0)] {
@@ -154,7 +154,7 @@ fn a_join_that_was_not_heard_is_answered_again_while_the_leader_assigns() {
 }
 
 #[test]
-fn who_does_not_sync_within_the_rebalance_timeout_is_out() {
+fn a_member_that_does_not_sync_within_the_rebalance_timeout_is_removed() {
     let mut bench = Bench::new();
     let [leader, follower] = joined(&mut bench);
     let ticket = bench.send_sync(&leader, 1, &[(&leader, "A")]);
@@ -166,10 +166,10 @@ fn who_does_not_sync_within_the_rebalance_timeout_is_out() {
         assert_eq!(bench.heartbeat(&leader, 1), ErrorCode::None);
     }
     bench.pass(seconds(5));
-    let told = bench.heartbeat(&leader, 1);
-    assert_eq!(told, ErrorCode::RebalanceInProgress);
-    let told = bench.heartbeat(&follower, 1);
-    assert_eq!(told, ErrorCode::UnknownMemberId);
+    let result = bench.heartbeat(&leader, 1);
+    assert_eq!(result, ErrorCode::RebalanceInProgress);
+    let result = bench.heartbeat(&follower, 1);
+    assert_eq!(result, ErrorCode::UnknownMemberId);
     assert!(
         bench
             .transcript()
@@ -201,24 +201,24 @@ fn a_heartbeat_is_refused_as_kafka_refuses_it() {
     let nobody = Str::from("nobody");
     assert_eq!(bench.heartbeat(&nobody, 0), ErrorCode::UnknownMemberId);
     let (ids, generation) = bench.stable(vec![consumer("one")]);
-    let told = bench.heartbeat(&nobody, generation - 1);
-    assert_eq!(told, ErrorCode::UnknownMemberId);
-    let told = bench.heartbeat(&ids[0], generation - 1);
-    assert_eq!(told, ErrorCode::IllegalGeneration);
-    let told = bench.heartbeat_of(&ids[0], Some("i"), generation);
-    assert_eq!(told, ErrorCode::UnknownMemberId);
+    let result = bench.heartbeat(&nobody, generation - 1);
+    assert_eq!(result, ErrorCode::UnknownMemberId);
+    let result = bench.heartbeat(&ids[0], generation - 1);
+    assert_eq!(result, ErrorCode::IllegalGeneration);
+    let result = bench.heartbeat_of(&ids[0], Some("i"), generation);
+    assert_eq!(result, ErrorCode::UnknownMemberId);
     let again = JoinGroup {
         member: Some(ids[0].clone()),
         ..consumer("one")
     };
     bench.get_id(consumer("two"));
     bench.send_join(again);
-    let told = bench.heartbeat(&ids[0], generation);
-    assert_eq!(told, ErrorCode::RebalanceInProgress);
+    let result = bench.heartbeat(&ids[0], generation);
+    assert_eq!(result, ErrorCode::RebalanceInProgress);
 }
 
 #[test]
-fn who_waits_for_a_long_rebalance_does_not_time_out() {
+fn a_member_that_waits_in_a_long_rebalance_does_not_time_out() {
     let mut bench = Bench::new();
     let (ids, generation) = bench.stable(vec![consumer("one"), consumer("two")]);
     let ticket = bench.send_join(JoinGroup {

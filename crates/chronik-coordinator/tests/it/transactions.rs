@@ -61,13 +61,13 @@ fn the_record_that_is_later_in_the_log_wins_whichever_commits_first() {
 }
 
 #[test]
-fn a_producer_that_names_a_consumer_is_fenced_with_it() {
+fn a_transactional_commit_with_a_stale_member_or_generation_is_fenced() {
     let mut bench = Bench::new();
     let of = |generation, member: Option<&str>, instance: Option<&str>| OffsetCommit {
         generation,
         member: member.map(Into::into),
         instance: instance.map(Into::into),
-        tells_group_not_found: false,
+        supports_member_epochs: false,
         ..commit("orders", 0, 1)
     };
     assert_eq!(
@@ -119,7 +119,7 @@ fn a_commit_does_not_bring_back_a_deleted_group_or_offset() {
     for request in [delete_offset, Request::DeleteGroups(vec!["g".into()])] {
         let mut bench = Bench::new();
         bench.commit_in(1, commit("orders", 0, 1));
-        bench.ask(request);
+        bench.send_request(request);
         bench.end(1, Commit);
         assert_eq!(bench.fetch_all("g", true), []);
         bench.restart();
@@ -159,7 +159,7 @@ fn deleting_a_topic_removes_its_pending_offsets_but_not_those_of_its_successor()
 fn pending_offsets_are_charged_to_the_memory_budget_until_their_marker() {
     let memory = Arc::new(CoordinatorMemory::new(10_000));
     let mut bench = Bench::with(Settings {
-        room: Arc::clone(&memory),
+        memory_budget: Arc::clone(&memory),
         ..Settings::default()
     });
     bench.commit(commit("orders", 0, 1));

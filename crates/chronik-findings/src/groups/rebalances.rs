@@ -16,10 +16,10 @@ pub(super) const WINDOW: i64 = 60;
 /// This many successive memberships make a loop. A deployment that is rolled back has only two.
 const SUCCESSIONS: usize = 3;
 /// Rebalances in this many different rounds also count as a loop, if no member joined meanwhile.
-const RESTLESS_ROUNDS: usize = 8;
+const REBALANCING_ROUNDS_MIN: usize = 8;
 
 /// The membership of a member that has joined and left again.
-struct Stay<'a> {
+struct Membership<'a> {
     joined_ms: i64,
     left_ms: i64,
     client: &'a str,
@@ -49,25 +49,25 @@ fn is_departure(how: &str) -> bool {
 }
 
 /// The longest chain of memberships in which each one began after the previous one had ended.
-fn successions(events: &[(i64, String)]) -> Vec<Stay<'_>> {
-    let (mut present, mut stays) = (Vec::new(), Vec::new());
+fn successions(events: &[(i64, String)]) -> Vec<Membership<'_>> {
+    let (mut present, mut memberships) = (Vec::new(), Vec::new());
     for (at_ms, event) in events {
         present.extend(joined(event).map(|(member, client)| (member, client, *at_ms)));
         let ended = present.iter().find_map(|&(member, client, joined_ms)| {
             let how = event.strip_prefix(member).filter(|how| is_departure(how))?;
-            Some(Stay {
+            Some(Membership {
                 joined_ms,
                 left_ms: *at_ms,
                 client,
                 how,
             })
         });
-        if let Some(stay) = ended {
-            stays.push(stay);
+        if let Some(membership) = ended {
+            memberships.push(membership);
             present.clear();
         }
     }
-    stays
+    memberships
 }
 
 pub(super) fn has_departure(group: &GroupSample, since_ms: i64) -> bool {
@@ -80,7 +80,7 @@ pub(super) fn has_departure(group: &GroupSample, since_ms: i64) -> bool {
     })
 }
 
-pub(super) fn judge(now: Now, group: &GroupSample, caught_up_ms: i64) -> Option<Finding> {
+pub(super) fn evaluate(now: Now, group: &GroupSample, caught_up_ms: i64) -> Option<Finding> {
     let events = &group.events[group
         .events
         .partition_point(|(at_ms, _)| !now.is_within(WINDOW, *at_ms))..];
@@ -97,8 +97,8 @@ pub(super) fn judge(now: Now, group: &GroupSample, caught_up_ms: i64) -> Option<
         )
         .with_remedy(remedy)
     };
-    let stays = successions(events);
-    let Some([first, .., last]) = stays.last_chunk::<SUCCESSIONS>() else {
+    let memberships = successions(events);
+    let Some([first, .., last]) = memberships.last_chunk::<SUCCESSIONS>() else {
         let starts = events.iter().rev().take_while(|(_, event)| {
             !event.starts_with("member ") && !event.starts_with("static member ")
         });
@@ -110,7 +110,8 @@ pub(super) fn judge(now: Now, group: &GroupSample, caught_up_ms: i64) -> Option<
             .map(|(at_ms, _)| at_ms / now.interval_ms)
             .collect();
         let (_, reason) = starts.first().filter(|(at_ms, _)| {
-            now.is_within(6, *at_ms) && (rounds.len() >= RESTLESS_ROUNDS || starts.len() >= 20)
+            now.is_within(6, *at_ms)
+                && (rounds.len() >= REBALANCING_ROUNDS_MIN || starts.len() >= 20)
         })?;
         let found = finding(
             format!("the latest reason is: {}", without_client_reason(reason)),
@@ -146,7 +147,7 @@ pub(super) fn judge(now: Now, group: &GroupSample, caught_up_ms: i64) -> Option<
     let keeps_up = caught_up_ms > first.joined_ms.min(now.ms - now.rounds(6));
     Some(
         finding(cause, advice)
-            .since(stays[0].joined_ms)
+            .since(memberships[0].joined_ms)
             .as_note_if(keeps_up && !is_slow),
     )
 }

@@ -3,21 +3,23 @@
 use std::collections::BTreeSet;
 
 use super::track::{PartitionTrack, Track};
-use super::{AFTERMATH, GroupSample, LogFacts, Member, PartitionSample, TopicSample, rebalances};
+use super::{
+    GroupSample, LINGER_ROUNDS, LogInfo, Member, PartitionSample, TopicSample, rebalances,
+};
 use crate::code::{self, Code};
 use crate::text::{and_others, argument, plain, records, span};
 use crate::{Finding, Now, Subject};
 
 /// The client id of Kafka's console consumer.
-const CONSOLE: &str = "console-consumer";
+const CONSOLE_CLIENT_ID: &str = "console-consumer";
 /// The client id of `chronik consume`.
-const COMMAND: &str = "chronik";
+const CLI_CLIENT_ID: &str = "chronik";
 
 /// A partition that the group reads, and whose leader has responded.
 struct Row<'a> {
     topic: &'a TopicSample,
     sample: &'a PartitionSample,
-    log: &'a LogFacts,
+    log: &'a LogInfo,
     track: &'a PartitionTrack,
 }
 
@@ -44,12 +46,12 @@ struct Case<'a> {
     id: String,
 }
 
-pub(super) fn judge(now: Now, group: &GroupSample, track: &mut Track) -> Vec<Finding> {
+pub(super) fn evaluate(now: Now, group: &GroupSample, track: &mut Track) -> Vec<Finding> {
     let case = Case::new(now, group, track);
-    let looping = rebalances::judge(now, group, track.caught_up_ms.max(track.first_ms));
+    let looping = rebalances::evaluate(now, group, track.caught_up_ms.max(track.first_ms));
     let is_loop_at_fault = looping
         .as_ref()
-        .is_some_and(|it| it.severity < crate::Severity::Note);
+        .is_some_and(|finding| finding.severity < crate::Severity::Note);
     let halted = case.stopped().or_else(|| case.stuck(is_loop_at_fault));
     let slow = case
         .falling_behind()
@@ -57,11 +59,14 @@ pub(super) fn judge(now: Now, group: &GroupSample, track: &mut Track) -> Vec<Fin
     let lost = case.lost();
     let at_risk = case.at_risk().filter(|_| lost.is_none());
     // A new coordinator knows the group's last member only from the findings of the earlier coordinator.
-    let was_console = |it: &Finding| {
-        it.is(code::GROUP_STOPPED) && it.cause.contains(&format!("client {CONSOLE} at"))
+    let was_console = |finding: &Finding| {
+        finding.is(code::GROUP_STOPPED)
+            && finding
+                .cause
+                .contains(&format!("client {CONSOLE_CLIENT_ID} at"))
     };
     let is_abandoned = group.members.is_empty()
-        && (case.was_read_by(CONSOLE)
+        && (case.was_read_by(CONSOLE_CLIENT_ID)
             || track.is_abandoned
             || track.inherited.iter().any(was_console));
     let found = [
@@ -105,7 +110,7 @@ pub(super) fn expired(now: Now, group: &str, track: &Track) -> Option<Finding> {
     let warning = track
         .findings
         .iter()
-        .find(|it| it.is(code::OFFSETS_EXPIRING))
+        .find(|finding| finding.is(code::OFFSETS_EXPIRING))
         .filter(|_| track.expires_ms <= Some(now.ms))?;
     let cause = format!(
         "the offsets of {} have expired, so its consumers will start where auto.offset.reset says",
@@ -123,7 +128,7 @@ pub(super) fn expired(now: Now, group: &str, track: &Track) -> Option<Finding> {
             .partitions
             .iter()
             .take(20)
-            .map(|it| format!("{}={}", it.partition, it.offset))
+            .map(|partition| format!("{}={}", partition.partition, partition.offset))
             .collect();
         let first = known.partitions[0];
         finding = finding.in_topic(topic).with_remedy(format!(
@@ -148,10 +153,12 @@ impl<'a> Case<'a> {
     fn new(now: Now, group: &'a GroupSample, track: &'a Track) -> Self {
         // Topics without committed offsets are skipped, because consumers that store their offsets elsewhere cannot be
         // evaluated.
-        let topics = group
-            .topics
-            .iter()
-            .filter(|topic| topic.partitions.iter().any(|it| it.committed.is_some()));
+        let topics = group.topics.iter().filter(|topic| {
+            topic
+                .partitions
+                .iter()
+                .any(|partition| partition.committed.is_some())
+        });
         let rows = topics.flat_map(|topic| {
             topic.partitions.iter().filter_map(move |sample| {
                 Some(Row {
@@ -221,14 +228,18 @@ impl<'a> Case<'a> {
         let is_within = |rounds| self.now.is_within(rounds, self.track.first_ms);
         let is_behind = self.track.caught_up_ms != self.now.ms;
         match inherited {
-            it if it.is(code::RECORDS_LOST) => is_within(AFTERMATH),
-            it if it.is(code::GROUP_FALLING_BEHIND) => is_within(4) || self.track.growth.is_some(),
-            it if it.is(code::GROUP_STOPPED) => {
+            finding if finding.is(code::RECORDS_LOST) => is_within(LINGER_ROUNDS),
+            finding if finding.is(code::GROUP_FALLING_BEHIND) => {
+                is_within(4) || self.track.growth.is_some()
+            }
+            finding if finding.is(code::GROUP_STOPPED) => {
                 is_within(14) && self.group.members.is_empty() && self.track.advanced_ms[1] == 0
             }
-            it if it.is(code::TOPIC_UNASSIGNED) => is_within(14),
-            it if it.is(code::OFFSETS_EXPIRING) || it.is(code::OFFSETS_EXPIRED) => false,
-            it if it.is(code::REBALANCE_LOOP) => {
+            finding if finding.is(code::TOPIC_UNASSIGNED) => is_within(14),
+            finding if finding.is(code::OFFSETS_EXPIRING) || finding.is(code::OFFSETS_EXPIRED) => {
+                false
+            }
+            finding if finding.is(code::REBALANCE_LOOP) => {
                 is_within(rebalances::WINDOW) && (is_behind || !self.group.events.is_empty())
             }
             _ => is_within(14) && is_behind,
@@ -238,7 +249,7 @@ impl<'a> Case<'a> {
     fn lost(&self) -> Option<Finding> {
         let rows = self.heaviest(|row| {
             self.now
-                .is_within(AFTERMATH, row.track.lost_ms)
+                .is_within(LINGER_ROUNDS, row.track.lost_ms)
                 .then_some(row.track.lost)
         })?;
         // Records that were deleted before a restart are not in the loss count, but the group's offset may still be
@@ -359,12 +370,12 @@ impl<'a> Case<'a> {
     fn waiting(
         &self,
         from_ms: i64,
-        patience_ms: i64,
+        timeout_ms: i64,
         is_meant: impl Fn(&Row<'_>) -> bool,
     ) -> Option<(Vec<&Row<'a>>, i64)> {
         let since = |row: &Row<'_>| Some(row.track.waiting_since_ms?.max(from_ms));
         let rows = self.heaviest(|row| {
-            (self.now.since(since(row)?) >= patience_ms && is_meant(row)).then(|| row.lag())
+            (self.now.since(since(row)?) >= timeout_ms && is_meant(row)).then(|| row.lag())
         })?;
         let since_ms = since(rows[0])?;
         Some((rows, since_ms))
@@ -374,21 +385,19 @@ impl<'a> Case<'a> {
         let (empty_since, run) = (self.track.empty_since_ms?, &self.track.run);
         // A group that never had a member may use manual partition assignment, which commits without membership, so it
         // gets the longer commit timeout.
-        let patience = if run.member.is_some() {
+        let timeout = if run.member.is_some() {
             self.now.rounds(8)
         } else {
-            self.track.patience_ms(self.now)
+            self.track.timeout_ms(self.now)
         };
-        let Some((rows, since)) = self.waiting(empty_since, patience, |_| true) else {
+        let Some((rows, since)) = self.waiting(empty_since, timeout, |_| true) else {
             // An earlier warning is kept, because neither a single offset reset nor the deletion of the unread records
             // means that the group runs again.
-            let earlier = self
-                .track
-                .findings
-                .iter()
-                .find(|it| it.is(code::GROUP_STOPPED) && it.severity < crate::Severity::Note);
+            let earlier = self.track.findings.iter().find(|finding| {
+                finding.is(code::GROUP_STOPPED) && finding.severity < crate::Severity::Note
+            });
             return earlier
-                .filter(|it| it.since_ms >= Some(self.track.advanced_ms[1]))
+                .filter(|finding| finding.since_ms >= Some(self.track.advanced_ms[1]))
                 .cloned();
         };
         let last = run
@@ -408,12 +417,12 @@ impl<'a> Case<'a> {
         Some(
             finding
                 .since(since)
-                .as_note_if(!run.is_service || self.was_read_by(COMMAND)),
+                .as_note_if(!run.is_service || self.was_read_by(CLI_CLIENT_ID)),
         )
     }
 
     fn stuck(&self, is_loop_at_fault: bool) -> Option<Finding> {
-        let (track, patience) = (self.track, self.track.patience_ms(self.now));
+        let (track, timeout) = (self.track, self.track.timeout_ms(self.now));
         // A group that works through a backlog may read one partition after the other, so it does not count as stuck.
         let is_catching_up = track.is_catching_up();
         if track.empty_since_ms.is_some() || (is_catching_up && !self.was_found(code::GROUP_STUCK))
@@ -424,10 +433,10 @@ impl<'a> Case<'a> {
             row.log.stable < row.log.end && row.log.records(row.next_offset(), row.log.stable) == 0
         };
         let is_owned = |row: &Row<'_>| row.sample.member.is_some() || !self.group.is_stable;
-        let Some((rows, since)) = self.waiting(track.run.started_ms, patience, |row| {
+        let Some((rows, since)) = self.waiting(track.run.started_ms, timeout, |row| {
             is_owned(row) && !is_held(row)
         }) else {
-            let (rows, since) = self.waiting(track.run.started_ms, patience, is_held)?;
+            let (rows, since) = self.waiting(track.run.started_ms, timeout, is_held)?;
             let predicate = format!(
                 "has waited {} for an open transaction at offset {} of {}{}",
                 span(self.now.since(since)),
@@ -479,7 +488,7 @@ impl<'a> Case<'a> {
             .track
             .growth
             .as_ref()
-            .filter(|it| it.rounds >= 10 && it.rounds_with_commits >= 3)?;
+            .filter(|growth| growth.rounds >= 10 && growth.rounds_with_commits >= 3)?;
         let rate = growth.produced / growth.rounds;
         // Small growth is ignored, because even the lag of a group that keeps up varies with the timing of its commits.
         let rows = self

@@ -12,9 +12,9 @@ const WEEK_MS: i64 = 7 * 86_400_000;
 
 #[derive(Default)]
 struct World {
-    judge: Judge,
+    evaluator: GroupEvaluator,
     now_ms: i64,
-    log: LogFacts,
+    log: LogInfo,
     /// The time and the end offset of each round's segment.
     segments: VecDeque<(i64, i64)>,
     retention_ms: i64,
@@ -70,14 +70,14 @@ impl World {
 
     fn move_coordinator(&mut self) -> &mut Self {
         self.open = self
-            .judge
+            .evaluator
             .findings()
-            .map(|it| Finding {
+            .map(|finding| Finding {
                 node: Some(1),
-                ..it.clone()
+                ..finding.clone()
             })
             .collect();
-        (self.judge, self.events) = Default::default();
+        (self.evaluator, self.events) = Default::default();
         self
     }
 
@@ -133,14 +133,14 @@ impl World {
             member: has_members.then_some(0),
             log: None,
         };
-        let (_, position) = self.judge.position("g", "t", &partition);
+        let (_, position) = self.evaluator.position("g", "t", &partition);
         let segment = self
             .segments
             .get(self.segments.partition_point(|(_, end)| *end <= position));
         let expiry = segment.and_then(|(at_ms, _)| {
             Expiry::of(now.since(*at_ms), 0, (Some(self.retention_ms as u64), None))
         });
-        partition.log = Some(LogFacts {
+        partition.log = Some(LogInfo {
             expiry,
             ..self.log.clone()
         });
@@ -166,17 +166,17 @@ impl World {
             offsets_retention_ms: WEEK_MS,
         };
         if sample.expires_ms.is_none_or(|at| at > now.ms) {
-            self.judge.observe(now, &sample, |_| self.open.clone());
+            self.evaluator.observe(now, &sample, |_| self.open.clone());
         }
-        self.judge.end_round(now);
+        self.evaluator.end_round(now);
         self.warned.extend(self.warnings());
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.judge
+        self.evaluator
             .findings()
-            .filter(|it| it.severity < Severity::Note)
-            .map(|it| it.code.clone())
+            .filter(|finding| finding.severity < Severity::Note)
+            .map(|finding| finding.code.clone())
             .collect()
     }
 
@@ -309,7 +309,7 @@ fn a_stopped_service_is_warned_of_each_loss_before_it_happens() {
         .has(&["records_at_risk", "group_stopped"])
         .run(6 * HOUR, 0, 0)
         .has(&["records_lost", "group_stopped"]);
-    assert_eq!(world.judge.losses("g")[0].records, 900);
+    assert_eq!(world.evaluator.losses("g")[0].records, 900);
     world
         .run(5 * DAY, 0, 0)
         .has(&["records_lost", "group_stopped", "offsets_expiring"])
@@ -333,14 +333,14 @@ fn a_slow_consumer_falls_behind_and_its_skipped_records_are_counted() {
             && world.warnings().contains(&"records_lost".to_owned())
     );
     assert_eq!(
-        world.judge.losses("g")[0].records,
+        world.evaluator.losses("g")[0].records,
         world.committed - before - 400 * 50
     );
     world.run(2 * HOUR, 100, 10_000).has(&[]);
 }
 
 #[test]
-fn a_stall_is_blamed_on_a_record_a_transaction_or_a_loop() {
+fn a_stall_is_attributed_to_a_record_a_transaction_or_a_rebalance_loop() {
     World::service()
         .run(9, 100, 0)
         .has(&[])
@@ -362,7 +362,7 @@ fn a_stall_is_blamed_on_a_record_a_transaction_or_a_loop() {
 }
 
 #[test]
-fn a_consumer_without_members_is_missed_until_it_commits_again() {
+fn a_manually_assigned_consumer_counts_as_stopped_until_it_commits_again() {
     let mut world = World::new();
     world
         .run(HOUR, 100, 1000)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use chronik_types::Uuid;
 
-use super::{GroupSample, LogFacts, Member, PartitionSample};
+use super::{GroupSample, LogInfo, Member, PartitionSample};
 use crate::{Finding, Now, Severity, code};
 
 /// A group that has kept up for this many rounds counts as a service that waits for records, rather than a batch job
@@ -116,7 +116,7 @@ struct Step {
     longest_wait_ms: Option<i64>,
 }
 
-impl LogFacts {
+impl LogInfo {
     /// The number of records in a range of offsets. A single offset counts as 0 if it may be a transaction marker.
     pub(super) fn records(&self, from: i64, upto: i64) -> i64 {
         Some(upto.saturating_sub(from))
@@ -127,12 +127,14 @@ impl LogFacts {
 
 impl Track {
     pub(super) fn new(now: Now, mut inherited: Vec<Finding>) -> Self {
-        inherited.retain(|it| it.node.is_some() && !it.is(code::COMMIT_STORM));
-        let is_service = inherited
-            .iter()
-            .any(|it| it.is(code::GROUP_STOPPED) && it.severity == Severity::Warning);
+        inherited.retain(|finding| finding.node.is_some() && !finding.is(code::COMMIT_STORM));
+        let is_service = inherited.iter().any(|finding| {
+            finding.is(code::GROUP_STOPPED) && finding.severity == Severity::Warning
+        });
         Self {
-            had_lost: inherited.iter().any(|it| it.is(code::RECORDS_LOST)),
+            had_lost: inherited
+                .iter()
+                .any(|finding| finding.is(code::RECORDS_LOST)),
             inherited,
             first_ms: now.ms,
             gained_ms: now.ms,
@@ -156,7 +158,7 @@ impl Track {
     }
 
     /// How long records may wait for a commit before the group counts as stuck or stopped.
-    pub(super) fn patience_ms(&self, now: Now) -> i64 {
+    pub(super) fn timeout_ms(&self, now: Now) -> i64 {
         now.rounds(10)
             .max(3 * self.waits_ms[0].min(self.waits_ms[1]))
     }
@@ -173,7 +175,8 @@ impl Track {
             self.gained_ms = now.ms;
         }
         self.has_had_records |= step.has_records;
-        let is_running = !sample.members.is_empty() || self.follow_lone_commits(now, &step);
+        let is_running =
+            !sample.members.is_empty() || self.follow_commits_without_members(now, &step);
         if !step.is_behind && !step.is_irregular && (step.has_commits || !self.has_had_records) {
             self.caught_up_ms = now.ms;
             self.usual_rate = Some(self.usual_rate.map_or(step.consumed, |usual| {
@@ -194,7 +197,7 @@ impl Track {
     }
 
     /// Returns whether a consumer with manual partition assignment, such as Flink, has committed in this round.
-    fn follow_lone_commits(&mut self, now: Now, step: &Step) -> bool {
+    fn follow_commits_without_members(&mut self, now: Now, step: &Step) -> bool {
         if step.consumed == 0 || self.empty_since_ms.is_none() {
             return false;
         }
@@ -244,7 +247,7 @@ impl Track {
         let latest = |partitions: &[PartitionSample]| {
             partitions
                 .iter()
-                .map(|it| it.committed_ms)
+                .map(|partition| partition.committed_ms)
                 .max()
                 .unwrap_or(0)
         };
@@ -259,7 +262,10 @@ impl Track {
             let known = before
                 .remove(&topic.name)
                 .filter(|known| known.id == topic.id);
-            let is_assigned = topic.partitions.iter().any(|it| it.member.is_some());
+            let is_assigned = topic
+                .partitions
+                .iter()
+                .any(|partition| partition.member.is_some());
             let is_left = match &known {
                 _ if sample.is_stable => !topic.is_subscribed && !is_assigned,
                 Some(known) if self.run.member.is_some() => known.is_left && !topic.is_subscribed,
@@ -276,8 +282,14 @@ impl Track {
             };
             let partitions = topic.partitions.iter().filter(|_| !is_left);
             let partitions = partitions
-                .filter_map(|it| {
-                    PartitionTrack::next(known.find(it.partition), now, sample, it, &mut step)
+                .filter_map(|partition| {
+                    PartitionTrack::next(
+                        known.find(partition.partition),
+                        now,
+                        sample,
+                        partition,
+                        &mut step,
+                    )
                 })
                 .collect();
             let unassigned_since_ms =
@@ -400,7 +412,7 @@ impl PartitionTrack {
 
     /// Counts the records that retention deleted before the group read them. A group whose offset advances may still
     /// have deleted records in its buffers, so for such a group only a refused fetch counts as a loss.
-    fn count_loss(&mut self, now: Now, previous: i64, log: &LogFacts, is_shared: bool) {
+    fn count_loss(&mut self, now: Now, previous: i64, log: &LogInfo, is_shared: bool) {
         let offset = self.offset;
         let passed = log.misses.iter().filter(|miss| {
             (previous..offset).contains(&miss.offset)
@@ -434,7 +446,8 @@ impl PartitionTrack {
                 (self.lost, self.lost_ms, self.read_upto) = (self.lost + lost, now.ms, upto);
             }
         }
-        if self.lost > 0 && offset < log.start && now.is_within(super::AFTERMATH, self.lost_ms) {
+        if self.lost > 0 && offset < log.start && now.is_within(super::LINGER_ROUNDS, self.lost_ms)
+        {
             self.lost_ms = now.ms;
         }
     }

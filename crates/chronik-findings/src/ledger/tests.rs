@@ -27,12 +27,14 @@ fn run(ledger: &mut Ledger, rounds: usize, findings: &[Finding]) -> Vec<String> 
     let messages = (0..rounds).filter_map(|_| {
         let now_ms = ledger.round as i64 * 30_000;
         ledger.update(now_ms, findings.to_vec(), |_| true);
-        let news = Some(ledger.unsent(now_ms)).filter(|news| !news.is_empty())?;
-        ledger.mark_sent(&news);
+        let unsent = Some(ledger.unsent(now_ms)).filter(|unsent| !unsent.is_empty())?;
+        ledger.mark_sent(&unsent);
         Some(
-            news.iter()
-                .map(|it| {
-                    if it.ended_ms.is_some() { "-" } else { "+" }.to_owned() + &it.finding.code
+            unsent
+                .iter()
+                .map(|entry| {
+                    if entry.ended_ms.is_some() { "-" } else { "+" }.to_owned()
+                        + &entry.finding.code
                 })
                 .collect(),
         )
@@ -64,7 +66,7 @@ fn a_rolling_restart_sends_nothing_and_a_dead_node_one_message() {
 }
 
 #[test]
-fn another_node_takes_over_and_an_old_copy_revives_nothing() {
+fn another_node_takes_over_and_a_stale_ledger_reopens_no_alert() {
     for absence in [10, 1000] {
         let (mut first, mut second) = (Ledger::default(), Ledger::default());
         assert_eq!(run(&mut first, 2, &[stuck("g")]), ["+group_stuck"]);
@@ -80,7 +82,7 @@ fn another_node_takes_over_and_an_old_copy_revives_nothing() {
 }
 
 #[test]
-fn what_was_not_checked_stays_and_what_was_not_delivered_comes_later() {
+fn an_unchecked_finding_stays_open_and_an_undelivered_alert_is_sent_later() {
     let mut ledger = Ledger::default();
     ledger.update(0, vec![stuck("g")], |_| true);
     assert_eq!(

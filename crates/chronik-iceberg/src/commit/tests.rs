@@ -24,18 +24,18 @@ impl Table {
     }
 
     fn entries(&self, listed: Option<&Listed>) -> Vec<Entry> {
-        let entries = listed.map(|one| manifest::decode(&self.files[&one.path]).unwrap());
+        let entries = listed.map(|listed| manifest::decode(&self.files[&listed.path]).unwrap());
         let entries = entries.into_iter().flatten();
         entries.filter(Entry::is_live).collect()
     }
 
     fn current(&self) -> Current {
-        let list = (self.metadata.snapshot()).map(|one| &self.files[&one.manifest_list]);
+        let list = (self.metadata.snapshot()).map(|snapshot| &self.files[&snapshot.manifest_list]);
         let manifests = list.map_or_else(Vec::new, |list| manifest::decode_list(list).unwrap());
         Current {
             small_files: self.entries(Current::small_manifest(&manifests)),
             full: Current::open_manifest(&manifests)
-                .map(|one| (one.clone(), self.entries(Some(one)))),
+                .map(|listed| (listed.clone(), self.entries(Some(listed)))),
             manifests,
         }
     }
@@ -132,7 +132,7 @@ fn a_snapshot_expires_by_the_age_of_its_successor() {
 }
 
 #[test]
-fn a_manifest_without_files_leaves_with_the_next_snapshot() {
+fn a_manifest_without_live_files_is_dropped_by_the_next_snapshot() {
     let mut table = Table::new();
     table.commit(5, SMALL_FILE_BYTES, 0..0, 0);
     let full = table.current().full.unwrap().1;

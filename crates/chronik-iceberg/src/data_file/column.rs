@@ -143,11 +143,15 @@ impl Column {
             }
             (Values::Decimal(values), ColumnReader::FixedLenByteArrayColumnReader(from)) => {
                 let read = read(from, rows, levels)?;
-                read.iter().filter_map(|one| values.push(one.data())).sum()
+                read.iter()
+                    .filter_map(|array| values.push(array.data()))
+                    .sum()
             }
             (Values::Bytes(values), ColumnReader::ByteArrayColumnReader(from)) => {
                 let read = read(from, rows, levels)?;
-                read.iter().filter_map(|one| values.push(one.data())).sum()
+                read.iter()
+                    .filter_map(|array| values.push(array.data()))
+                    .sum()
             }
             _ => return Err(Invalid::new("a stored column has another type")),
         };

@@ -84,7 +84,7 @@ impl FileWriter {
                 };
                 let reader = readers.remove(&position);
                 let mut reader = reader.map_or_else(|| from.get_column_reader(position), Ok)?;
-                let runs = rows.chunk_by(|one, next| one == next);
+                let runs = rows.chunk_by(|kept, next| kept == next);
                 for run in runs.flat_map(|run| run.chunks(ROWS_PER_READ)) {
                     match run[0] {
                         true => self.group.bytes += column.read(&mut reader, run.len())?,

@@ -22,7 +22,7 @@ use crate::route::{Bounds, Partition};
 /// The type field of a commit marker, which follows the version in the key of a control record.
 const COMMIT_MARKER: [u8; 2] = [0, 1];
 
-pub(super) struct Return {
+pub(super) struct PartitionCopyBack {
     pub(super) partition: Partition,
     /// Whether the target's log start offset is beyond the end offset at the promotion.
     pub(super) is_trimmed: bool,
@@ -54,7 +54,7 @@ fn is_same(a: &Record, b: &Record) -> bool {
     (&a.key, &a.value, &a.headers) == (&b.key, &b.value, &b.headers)
 }
 
-impl Return {
+impl PartitionCopyBack {
     /// Compares the partition in both clusters, and finds where copying back continues. The error says why the source's
     /// partition cannot be continued.
     pub(super) async fn compare(
@@ -123,7 +123,7 @@ impl Return {
                     "the source has had other writes since the promotion, at offset {offset} or later{cause}"
                 ));
             };
-            this.pass(our.offset);
+            this.map_next_record(our.offset);
             if their.is_some() {
                 their_next = next(&mut theirs).await?;
             }
@@ -133,7 +133,7 @@ impl Return {
 
     /// Maps the target's record at `offset` to the next offset of the source, and translates the groups' offsets up to
     /// that record.
-    fn pass(&mut self, offset: i64) {
+    fn map_next_record(&mut self, offset: i64) {
         while let Some(position) = self
             .positions
             .first()
@@ -174,7 +174,7 @@ impl Return {
         let mut ours = Reader::new(target, &partition, ReadCommitted, self.rest.clone());
         while let Some(record) = next(&mut ours).await.map_err(failed)? {
             writer.push(self.copied.end, &record, ours.codec()).await?;
-            self.pass(record.offset);
+            self.map_next_record(record.offset);
         }
         writer.flush().await
     }

@@ -17,25 +17,26 @@ pub(crate) async fn can_continue(
     let routes = target.routes(partitions).await;
     let starts = target.offsets(&routes, Earliest, ReadUncommitted).await;
     let ends = target.offsets(&routes, Latest, ReadUncommitted).await;
-    let asked = routes
-        .into_iter()
-        .zip(starts)
-        .zip(ends.clone())
-        .map(|((route, start), end)| {
-            let start = start?;
-            let end = end?;
-            Ok((
-                route?,
-                if start < end {
-                    Tail::Before(end)
-                } else {
-                    Tail::Known(None)
-                },
-            ))
-        });
+    let requested =
+        routes
+            .into_iter()
+            .zip(starts)
+            .zip(ends.clone())
+            .map(|((route, start), end)| {
+                let start = start?;
+                let end = end?;
+                Ok((
+                    route?,
+                    if start < end {
+                        Tail::Before(end)
+                    } else {
+                        Tail::Known(None)
+                    },
+                ))
+            });
     // Faults at the target count as transient, because a permission that this user lacks there says nothing about the
     // copy.
-    let copied = tails(target, asked.collect()).await.into_iter();
+    let copied = tails(target, requested.collect()).await.into_iter();
     let copied: Vec<_> = copied
         .map(|tail| tail.map_err(|fault| Fault::Transient(fault.to_string())))
         .collect();
@@ -44,7 +45,7 @@ pub(crate) async fn can_continue(
     let starts = source.offsets(&routes, Earliest, ReadUncommitted).await;
     let source_ends = source.offsets(&routes, Latest, ReadUncommitted).await;
     let mut expected = vec![None; partitions.len()];
-    let asked = routes.into_iter().enumerate().map(|(at, route)| {
+    let requested = routes.into_iter().enumerate().map(|(at, route)| {
         let route = route?;
         let source_end = source_ends[at].clone()?;
         let end = ends[at]
@@ -64,7 +65,7 @@ pub(crate) async fn can_continue(
             expected[at].map_or(Tail::Known(None), |tail| Tail::Before(tail.next)),
         ))
     });
-    let found = tails(source, asked.collect()).await.into_iter();
+    let found = tails(source, requested.collect()).await.into_iter();
     let results = found.zip(expected).zip(partitions).map(|((found, expected), partition)| {
         let is_compacted = partition.topic.tombstone_retention.is_some();
         match (found?, expected) {

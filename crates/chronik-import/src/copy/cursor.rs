@@ -156,11 +156,11 @@ impl Cursor {
     /// Processes the response to a Fetch at [`Self::fetch_offset`]. An error stops the partition.
     pub(super) fn on_fetched(&mut self, now: Instant, fetched: &Fetched) -> Result<Step, String> {
         let expected_end = self.sent_end;
-        let asked = self.fetch_offset();
+        let fetch_offset = self.fetch_offset();
         self.source_end = self.source_end.max(fetched.high_watermark);
         let mut step = Step::default();
         let mut batches = self.take_batches(&fetched.records, &mut step)?;
-        if fetched.records.is_empty() && self.ends_empty(now, fetched, asked) {
+        if fetched.records.is_empty() && self.ends_empty(now, fetched, fetch_offset) {
             self.is_checked = true;
             if fetched.high_watermark > self.sent_end {
                 batches = empty_batch(fetched.high_watermark - 1);
@@ -262,9 +262,9 @@ impl Cursor {
     }
 
     /// Whether the source has no batch from `fetch_offset` up to its high watermark.
-    fn ends_empty(&mut self, now: Instant, fetched: &Fetched, asked: i64) -> bool {
+    fn ends_empty(&mut self, now: Instant, fetched: &Fetched, fetch_offset: i64) -> bool {
         let end = fetched.high_watermark;
-        if end <= asked {
+        if end <= fetch_offset {
             return end == self.source_start;
         }
         let known = self.empty_since.filter(|(_, at)| *at == end);

@@ -13,7 +13,7 @@ use chronik_types::IsolationLevel::ReadUncommitted;
 use super::cursor::{Fingerprint, Position};
 use crate::endpoint::Endpoint;
 use crate::requests::{self, FetchLimits};
-use crate::route::{Fault, Partition, Results, Route, Side, with_nothing};
+use crate::route::{Fault, Partition, Results, Route, Side, without_arguments};
 
 /// The maximum number of partitions in one Fetch for last batches.
 const TAILS_PER_REQUEST: usize = 256;
@@ -39,7 +39,7 @@ pub(super) async fn locate(
     known: Vec<Option<Fingerprint>>,
 ) -> Results<Located> {
     let routes = target.routes(&partitions).await;
-    let probed = (target.ask_leaders(with_nothing(&routes), requests::probe)).await;
+    let probed = (target.request_from_leaders(without_arguments(&routes), requests::probe)).await;
     if probed.iter().all(Result::is_err) {
         target.client.prefer_another_node();
         return probed
@@ -48,8 +48,8 @@ pub(super) async fn locate(
             .map(Err)
             .collect();
     }
-    let asked = routes.into_iter().zip(&probed).zip(known);
-    let asked = asked.map(|((route, probed), known)| {
+    let requested = routes.into_iter().zip(&probed).zip(known);
+    let requested = requested.map(|((route, probed), known)| {
         let (offsets, _) = probed.as_ref().map_err(Clone::clone)?;
         let tail = match known.filter(|tail| tail.next == offsets.end) {
             _ if offsets.start >= offsets.end => Tail::Known(None),
@@ -58,7 +58,7 @@ pub(super) async fn locate(
         };
         Ok((route?, tail))
     });
-    let tails = self::tails(&target, asked.collect()).await;
+    let tails = self::tails(&target, requested.collect()).await;
     let routes = source.routes(&partitions).await;
     let starts = (source.offsets(&routes, OffsetSpec::Earliest, ReadUncommitted)).await;
     let ends = (source.offsets(&routes, OffsetSpec::Latest, ReadUncommitted)).await;
@@ -97,11 +97,11 @@ pub(super) enum Tail {
 /// requested offset.
 pub(super) async fn tails(
     endpoint: &Endpoint,
-    asked: Results<(Route, Tail)>,
+    requested: Results<(Route, Tail)>,
 ) -> Results<Option<Fingerprint>> {
     let side = endpoint.side;
-    (endpoint.ask_leaders(asked, move |connection, asked| {
-        read_tails(side, connection, asked)
+    (endpoint.request_from_leaders(requested, move |connection, requested| {
+        read_tails(side, connection, requested)
     }))
     .await
 }
@@ -109,7 +109,7 @@ pub(super) async fn tails(
 async fn read_tails(
     side: Side,
     connection: Connection,
-    asked: Vec<(Route, Tail)>,
+    requested: Vec<(Route, Tail)>,
 ) -> Result<Results<Option<Fingerprint>>, ClientError> {
     let unread = Fault::Transient(format!(
         "{side}: the last batch of the copy was not returned"
@@ -122,7 +122,7 @@ async fn read_tails(
     };
     let mut results = Vec::new();
     let mut pending = VecDeque::new();
-    for (index, (route, tail)) in asked.into_iter().enumerate() {
+    for (index, (route, tail)) in requested.into_iter().enumerate() {
         results.push(match tail {
             Tail::Known(known) => Ok(known),
             Tail::Before(end) => {

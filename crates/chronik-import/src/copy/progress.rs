@@ -88,11 +88,11 @@ impl Meter {
         self.samples.push_back((now, self.bytes));
         let rate = (self.bytes - before) as f64 / now.since(since).as_secs_f64();
         let held_up = running(slots).filter_map(|slot| {
-            let trouble = slot.trouble.as_ref()?;
+            let faults = slot.faults.as_ref()?;
             let has_passed = matches!(slot.state, State::Active { .. } | State::CaughtUp)
-                && now.since(trouble.last) >= SHOWN_AFTER;
-            (now.since(trouble.since) >= SHOWN_AFTER && !has_passed)
-                .then_some((&slot.partition, &trouble.cause))
+                && now.since(faults.last) >= SHOWN_AFTER;
+            (now.since(faults.since) >= SHOWN_AFTER && !has_passed)
+                .then_some((&slot.partition, &faults.cause))
         });
         let first = held_up.clone().next();
         Some(CopyProgress {

@@ -32,7 +32,7 @@ use crate::migration::Migration;
 use crate::topic_copy::TopicCopy;
 
 /// How long after reading an offset it may still be sent. It is half of a promotion's default idle time.
-const FRESH: Duration = Duration::from_secs(1);
+const OFFSET_AGE_MAX: Duration = Duration::from_secs(1);
 const GROUPS_PER_STEP: usize = 4 * GROUPS_AT_ONCE;
 const STEPS_AT_ONCE: usize = 8;
 
@@ -209,7 +209,7 @@ impl Offsets {
         let Migration { source, target, .. } = migration;
         let topics: BTreeSet<_> = counts.keys().copied().collect_btree();
         let before = target.client.commits_of(here, &topics, false).await;
-        let deadline = source.clock.now() + FRESH;
+        let deadline = source.clock.now() + OFFSET_AGE_MAX;
         let mut read = source.client.commits_of(groups, &topics, false).await;
         let mut writes = Vec::new();
         let mut current = BTreeMap::new();

@@ -91,11 +91,11 @@ async fn copy_acls(
         ));
     }
     let new = acls.difference(known).filter(|acl| !existing.contains(acl));
-    let (void, new): (Vec<_>, Vec<_>) = new.partition(|acl| matches_no_client(&acl.host));
-    if !void.is_empty() {
+    let (unmatchable, new): (Vec<_>, Vec<_>) = new.partition(|acl| matches_no_client(&acl.host));
+    if !unmatchable.is_empty() {
         warnings.add(format!(
             "not copied, because their hosts are invalid and match no client: the ACLs of {}",
-            some_of(void.into_iter().map(describe))
+            some_of(unmatchable.into_iter().map(describe))
         ));
     }
     let is_deny = |acl: &AclBinding| acl.permission == Permission::Deny.code();

@@ -54,8 +54,8 @@ fn without_partition(errors: &[ArchiveError], effect: &str) -> Vec<DamagedObject
 }
 
 pub(super) fn of_cluster(backup: &Backup) -> Vec<DamagedObject> {
-    let index = "the node's previous index serves, so the groups' offsets may be older";
-    let catalog = "the previous catalog serves, if there is one: later changes of settings, users and ACLs are lost, and later topics have their ids as names";
+    let index = "the node's previous index is used, so the groups' offsets may be older";
+    let catalog = "the previous catalog is used, if there is one: later changes of settings, users and ACLs are lost, and later topics have their ids as names";
     let mut damaged = without_partition(&backup.damaged_indexes, index);
     damaged.extend(without_partition(&backup.damaged_catalogs, catalog));
     damaged
@@ -64,7 +64,7 @@ pub(super) fn of_cluster(backup: &Backup) -> Vec<DamagedObject> {
 pub(super) fn of_copies(backup: &Backup) -> Vec<DamagedObject> {
     let damaged = without_partition(
         &backup.archive.damaged_copies(),
-        "its other copy serves, so nothing is lost",
+        "its other copy is used, so nothing is lost",
     );
     damaged
         .into_iter()

@@ -79,18 +79,18 @@ impl Restore<'_> {
                         .iter()
                         .find(|entry| entry.name == *name && is_own(entry))
                 });
-                let obstacle = match own {
+                let skip_reason = match own {
                     Ok(Some(own)) if own.value.as_ref().is_none_or(|own| is_same(own, value)) => {
                         continue;
                     }
                     Ok(Some(_)) => Some("the target has set another value"),
                     Ok(None) if target == ConfigTarget::Cluster => {
-                        self.obstacle(name, value, topics).await?
+                        self.skip_reason(name, value, topics).await?
                     }
                     Ok(None) => None,
                     Err(reason) => Some(reason.as_str()),
                 };
-                match obstacle {
+                match skip_reason {
                     Some(reason) => self.leave_out(&target, name, value, reason),
                     None => settings.push((name.clone(), value.clone())),
                 }
@@ -102,7 +102,7 @@ impl Restore<'_> {
     }
 
     /// Returns the reason why restoring this cluster setting would harm the target, if there is one.
-    async fn obstacle(
+    async fn skip_reason(
         &self,
         name: &str,
         value: &str,

@@ -53,7 +53,7 @@ impl Restore<'_> {
             .await?;
         if is_noted && !is_accepted {
             self.observer.warning(&format!(
-                "rows of {} were erased, which the target cannot note; repeat the erasures in any table of {}",
+                "rows of {} were erased, which the target cannot record; repeat the erasures in any table of {}",
                 original.name, planned.name
             ));
         }

@@ -7,7 +7,7 @@ use chronik_types::{ClusterId, Timestamp};
 
 use super::select::has_opted_out;
 use super::source::{Source, covered, newest_points};
-use super::store::careful;
+use super::store::with_hedged_reads;
 use crate::error::Error;
 use crate::listed_topic::ListedTopic;
 use crate::observer::Observer;
@@ -77,7 +77,7 @@ pub async fn list_backups(
     clock: &Clock,
     observer: &dyn Observer,
 ) -> Result<Vec<Result<ListedCluster, Error>>, Error> {
-    let store = &careful(store, clock);
+    let store = &with_hedged_reads(store, clock);
     let mut listed = Vec::new();
     let source = Source {
         cluster,

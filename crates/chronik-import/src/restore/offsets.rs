@@ -18,7 +18,7 @@ use crate::groups::{self, Groups};
 use crate::topic_copy::TopicCopy;
 
 /// A warning is shown if one topic's older backup sets the groups' offsets back by more than this.
-const HELD_BACK_MS: i64 = 600_000;
+const OFFSET_AGE_WARNING_MS: i64 = 600_000;
 
 impl Restore<'_> {
     pub(super) async fn read_offsets(
@@ -40,7 +40,9 @@ impl Restore<'_> {
             .map(|topic| topic.covered.as_millis())
             .max()
             .unwrap_or(0);
-        if let Some(oldest) = oldest.filter(|_| newest - covered.as_millis() > HELD_BACK_MS) {
+        if let Some(oldest) =
+            oldest.filter(|_| newest - covered.as_millis() > OFFSET_AGE_WARNING_MS)
+        {
             self.observer.warning(&format!(
                 "all groups get their offsets of {}, because the backup of {} is that old; restoring it separately gives the others newer ones",
                 rfc3339(covered.as_millis()),

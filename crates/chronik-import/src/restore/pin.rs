@@ -14,7 +14,7 @@ const DIGIT_BITS: u32 = 4;
 
 /// The options that choose the records. Each is 0 if it is not given.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Asked {
+pub(super) struct RecordOptions {
     pub(super) generation: usize,
     pub(super) at: i64,
     pub(super) since: i64,
@@ -37,7 +37,7 @@ pub(super) struct Pin {
     /// The time of the newest manifest.
     until: i64,
     pub(super) covered: i64,
-    pub(super) asked: Asked,
+    pub(super) asked: RecordOptions,
     /// A checksum of the names of all manifests.
     pub(super) digest: u64,
     /// The partition count. `None` in a pin written by release 0.3.0.
@@ -71,7 +71,7 @@ fn fingerprints(points: &[PartitionPoint]) -> String {
 }
 
 impl Pin {
-    pub(super) fn of(points: &[PartitionPoint], asked: Asked, first_run: FirstRun) -> Self {
+    pub(super) fn of(points: &[PartitionPoint], asked: RecordOptions, first_run: FirstRun) -> Self {
         let names = points.iter().map(|point| {
             point
                 .newest
@@ -113,7 +113,7 @@ impl Pin {
 
     pub(super) fn encode(&self) -> String {
         let (
-            Asked {
+            RecordOptions {
                 generation,
                 at,
                 since,
@@ -140,7 +140,7 @@ impl Pin {
         let mut pin = Self {
             until: parts.next()?.parse().ok()?,
             covered: parts.next()?.parse().ok()?,
-            asked: Asked {
+            asked: RecordOptions {
                 generation: parts.next()?.parse().ok()?,
                 at: parts.next()?.parse().ok()?,
                 since: 0,
@@ -196,7 +196,7 @@ mod tests {
             assert_eq!(value, pin.partitions.map(|_| 14));
         }
         assert_eq!(
-            Pin::of(&points(3), Asked::default(), FirstRun::default()).fingerprints,
+            Pin::of(&points(3), RecordOptions::default(), FirstRun::default()).fingerprints,
             "07e"
         );
     }
@@ -210,7 +210,7 @@ mod tests {
             (3_201, None),
         ] {
             let points = points(count);
-            let text = Pin::of(&points, Asked::default(), FirstRun::default()).encode();
+            let text = Pin::of(&points, RecordOptions::default(), FirstRun::default()).encode();
             assert!(text.len() < 860);
             let pin = Pin::parse(&text).unwrap();
             for (id, point) in (0..).zip(&points) {

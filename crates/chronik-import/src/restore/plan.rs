@@ -13,8 +13,8 @@ use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, LeaderEpoch, PartitionId, Timestamp, TopicName};
 
 use super::list::describe_topics;
-use super::pin::{Asked, FirstRun, Pin};
-use super::select::{self, Unclear};
+use super::pin::{FirstRun, Pin, RecordOptions};
+use super::select::{self, SelectionError};
 use super::source::{Moment, partition_keys, read_all};
 use super::window::check_time;
 use super::{Restore, damage, explained};
@@ -144,7 +144,7 @@ fn millis(time: Option<Timestamp>) -> i64 {
 }
 
 /// Formats the options of the first run as flags, for a message.
-fn flags(asked: Asked) -> String {
+fn flags(asked: RecordOptions) -> String {
     let flags = [
         (asked.at > 0).then(|| format!("--at {}", rfc3339(asked.at))),
         (asked.since > 0).then(|| format!("--since {}", rfc3339(asked.since))),
@@ -169,7 +169,7 @@ impl Restore<'_> {
         }
         let originals = self.select(options, &existing).await?;
         self.check_window(&originals).await?;
-        let wanted = self.pair(&originals, options, &existing, asked)?;
+        let wanted = self.pair_with_pins(&originals, options, &existing, asked)?;
         self.backup.recall(&originals).await?;
         let begun = wanted
             .iter()
@@ -237,8 +237,8 @@ impl Restore<'_> {
 
     /// Resolves the options that choose the records. When a run is repeated, an age resolves to the same time as in the
     /// first run.
-    fn asked(&self, options: &RestoreOptions, existing: &Existing) -> Asked {
-        let now = Asked {
+    fn asked(&self, options: &RestoreOptions, existing: &Existing) -> RecordOptions {
+        let now = RecordOptions {
             generation: options.generation.unwrap_or(0),
             at: millis(self.backup.at),
             since: millis(options.since.map(|moment| moment.time)),
@@ -259,7 +259,7 @@ impl Restore<'_> {
                 }
             };
         let since_age = options.since.and_then(|moment| moment.age);
-        let asked = Asked {
+        let asked = RecordOptions {
             at: chosen(
                 self.at_age,
                 |first_run| first_run.at_age,
@@ -301,8 +301,8 @@ impl Restore<'_> {
         };
         let chosen = match select::topics(&self.backup, &options.selection, state, self.observer) {
             Ok(chosen) => chosen,
-            Err(Unclear::Failed(text)) => return Err(Error::Failed(text)),
-            Err(Unclear::Ambiguous(topics)) => {
+            Err(SelectionError::Failed(text)) => return Err(Error::Failed(text)),
+            Err(SelectionError::Ambiguous(topics)) => {
                 let topics = describe_topics(&mut self.backup, topics, self.observer).await?;
                 return Err(Error::Ambiguous(topics));
             }
@@ -318,12 +318,12 @@ impl Restore<'_> {
 
     /// Pairs each topic with the pin of an earlier run, if any. Fails if the target uses the name for an unrelated
     /// topic, or for this topic at another time or generation.
-    fn pair(
+    fn pair_with_pins(
         &self,
         originals: &[CatalogTopic],
         options: &RestoreOptions,
         existing: &Existing,
-        asked: Asked,
+        asked: RecordOptions,
     ) -> Result<Vec<Wanted>, Error> {
         let mut wanted = Vec::new();
         let mut foreign = Vec::new();
@@ -379,7 +379,7 @@ impl Restore<'_> {
     async fn read_manifests(
         &self,
         wanted: Vec<Wanted>,
-        asked: Asked,
+        asked: RecordOptions,
         run: FirstRun,
     ) -> Result<Vec<PlannedTopic>, Error> {
         let newest = Choice {
@@ -432,7 +432,7 @@ impl Restore<'_> {
     async fn leave_out_history(
         &self,
         plan: &mut [PlannedTopic],
-        asked: Asked,
+        asked: RecordOptions,
     ) -> Result<(), Error> {
         if asked.since == 0 {
             return Ok(());

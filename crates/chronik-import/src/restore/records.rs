@@ -20,7 +20,7 @@ use super::{PlannedTopic, Restore, damage, explained};
 use crate::error::Error;
 use crate::observer::CopyProgress;
 use crate::requests::{self, Import, Imported};
-use crate::route::{Fault, Partition, Results, with_nothing};
+use crate::route::{Fault, Partition, Results, without_arguments};
 use crate::topic_copy::TopicCopy;
 
 /// The number of partitions that are read concurrently.
@@ -177,10 +177,10 @@ impl Pipeline<'_> {
         };
         let imports = std::iter::once((self.job.partition.clone(), import));
         (self.sent).push_back((bytes, Box::pin(requests::import(&self.connection, imports))));
-        self.settle(self.in_flight_max - 1).await
+        self.await_responses(self.in_flight_max - 1).await
     }
 
-    async fn settle(&mut self, in_flight: usize) -> Result<(), Fault> {
+    async fn await_responses(&mut self, in_flight: usize) -> Result<(), Fault> {
         while self.sent.len() > in_flight
             && let Some((bytes, response)) = self.sent.pop_front()
         {
@@ -269,8 +269,8 @@ impl Restore<'_> {
         while !pending.is_empty() {
             let before = bytes.get();
             let partitions: Vec<_> = pending.iter().map(|job| job.partition.clone()).collect();
-            let routes = with_nothing(&target.routes(&partitions).await);
-            let probed = target.ask_leaders(routes, requests::probe).await;
+            let routes = without_arguments(&target.routes(&partitions).await);
+            let probed = target.request_from_leaders(routes, requests::probe).await;
             for (job, probed) in pending.iter().zip(&probed) {
                 probed
                     .iter()
@@ -306,11 +306,11 @@ impl Restore<'_> {
             if bytes.get() > before {
                 progressed = target.clock.now();
             }
-            let is_patient = target.clock.now() < progressed + target.client.options().patience;
+            let may_retry = target.clock.now() < progressed + target.client.options().patience;
             pending = Vec::new();
             for (job, fault) in faults.into_iter().flatten() {
                 let text = format!("{}: {fault}", job.partition);
-                if is_patient && matches!(fault, Fault::Transient(_) | Fault::Missing(_)) {
+                if may_retry && matches!(fault, Fault::Transient(_) | Fault::Missing(_)) {
                     pending.push(job);
                     waiting.set(Some((pending.len(), text)));
                 } else {
@@ -377,7 +377,7 @@ impl Restore<'_> {
                         if !joined.is_empty() {
                             pipeline.send(concatenated(&mut joined), end).await?;
                         }
-                        pipeline.settle(0).await?;
+                        pipeline.await_responses(0).await?;
                         let (markers, count) =
                             self.markers_in_gap(job, end..lost.end.get()).await?;
                         joined.extend((count > 0).then_some(markers));
@@ -408,7 +408,7 @@ impl Restore<'_> {
         {
             pipeline.send(concatenated(&mut joined), end).await?;
         }
-        pipeline.settle(0).await?;
+        pipeline.await_responses(0).await?;
         match job.end.get() >= manifest.end().get() {
             true => Ok(()),
             false => Err(Fault::Transient("the target stored only a part".to_owned())),
@@ -423,8 +423,8 @@ impl Restore<'_> {
     ) -> Result<(), Error> {
         let target = &self.target;
         let attempt = || async {
-            let routes = with_nothing(&target.routes(partitions).await);
-            let probed = target.ask_leaders(routes, requests::probe).await;
+            let routes = without_arguments(&target.routes(partitions).await);
+            let probed = target.request_from_leaders(routes, requests::probe).await;
             let mut results = Vec::new();
             for ((partition, import), probed) in partitions.iter().zip(imports).zip(probed) {
                 match probed {

@@ -18,7 +18,7 @@ const PARTITIONS_AT_ONCE: usize = 8;
 
 /// Settings under which a topic deletes nothing. The first must not be applied to `_schemas`, which is always
 /// compacted.
-const KEEPING: [(&str, &str); 4] = [
+const NO_DELETION_SETTINGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
@@ -27,9 +27,11 @@ const KEEPING: [(&str, &str); 4] = [
 
 impl PlannedTopic {
     /// Replaces the settings that can delete records, if the topic's latest settings are unknown.
-    pub(super) fn disarm(&self, configs: &mut BTreeMap<String, String>) {
+    pub(super) fn disable_deletion_if_guessed(&self, configs: &mut BTreeMap<String, String>) {
         if self.has_guessed_settings {
-            let keeping = KEEPING.iter().skip(usize::from(self.is_registry_topic()));
+            let keeping = NO_DELETION_SETTINGS
+                .iter()
+                .skip(usize::from(self.is_registry_topic()));
             configs.extend(keeping.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
             configs.remove(table::RETENTION);
         }
@@ -81,7 +83,7 @@ impl Restore<'_> {
             replaced(name)
                 .or_else(|| begun(name))
                 .or_else(|| {
-                    KEEPING
+                    NO_DELETION_SETTINGS
                         .iter()
                         .find(|(kept, _)| topic.has_guessed_settings && *kept == name)
                         .map(|(_, value)| *value)

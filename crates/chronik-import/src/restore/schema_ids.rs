@@ -61,7 +61,7 @@ impl Restore<'_> {
                         .is_some_and(|rest| rest.starts_with('-'))
                 })
         };
-        let cause = match self.displaced_subjects().await {
+        let cause = match self.conflicting_subjects().await {
             Ok(subjects) if !subjects.iter().any(|subject| is_used(subject)) => return Ok(()),
             Ok(subjects) => format!(
                 "the target's registry has other schemas under the ids of {}, so consumers would decode the restored records wrongly",
@@ -76,7 +76,7 @@ impl Restore<'_> {
         )))
     }
 
-    async fn displaced_subjects(&self) -> Result<BTreeSet<String>, Error> {
+    async fn conflicting_subjects(&self) -> Result<BTreeSet<String>, Error> {
         let mut displaced = BTreeSet::new();
         let Some(topic) = self
             .backup

@@ -13,7 +13,7 @@ use crate::observer::Observer;
 use crate::selection::Selection;
 
 /// Why a selection could not be resolved.
-pub(super) enum Unclear {
+pub(super) enum SelectionError {
     /// Several topics have the requested name.
     Ambiguous(Vec<CatalogTopic>),
     Failed(String),
@@ -35,7 +35,7 @@ pub(super) fn topics(
     selection: &Selection,
     state: impl Fn(&CatalogTopic) -> TargetState,
     observer: &dyn Observer,
-) -> Result<Vec<CatalogTopic>, Unclear> {
+) -> Result<Vec<CatalogTopic>, SelectionError> {
     let is_included = |topic: &&CatalogTopic| !selection.is_excluded(&topic.name);
     for finding in selection.findings(backup.catalog.topics.iter().map(|topic| &topic.name)) {
         observer.warning(&finding.to_string());
@@ -58,12 +58,12 @@ pub(super) fn topics(
     chosen.sort_by(|a, b| a.name.cmp(&b.name));
     if let Some(twice) = chosen.windows(2).find(|pair| pair[0].name == pair[1].name) {
         let name = &twice[0].name;
-        return Err(Unclear::Failed(format!(
+        return Err(SelectionError::Failed(format!(
             "{name} is selected twice; restore one at a time, with --as"
         )));
     }
     match chosen.is_empty() {
-        true => Err(Unclear::Failed(
+        true => Err(SelectionError::Failed(
             "no topic is selected: this backup has none, or all are excluded. --from and --cluster choose the backup of another cluster".to_owned(),
         )),
         false => Ok(chosen.into_iter().cloned().collect()),
@@ -125,7 +125,7 @@ fn named<'a>(
     name: &str,
     state: impl Fn(&CatalogTopic) -> TargetState,
     observer: &dyn Observer,
-) -> Result<&'a CatalogTopic, Unclear> {
+) -> Result<&'a CatalogTopic, SelectionError> {
     let topics = &backup.catalog.topics;
     let named: Vec<_> = topics
         .iter()
@@ -147,7 +147,7 @@ fn named<'a>(
                 .iter()
                 .filter(|topic| !topic.is_expired(backup.horizon));
             let names = some_of(restorable.map(|topic| &topic.name));
-            Unclear::Failed(format!("the backup has no topic {name}; it has: {names}"))
+            SelectionError::Failed(format!("the backup has no topic {name}; it has: {names}"))
         }),
         ([only], _) => Ok(only),
         (_, Some(existing)) => {
@@ -162,6 +162,8 @@ fn named<'a>(
             ));
             Ok(existing)
         }
-        (_, None) => Err(Unclear::Ambiguous(within.into_iter().cloned().collect())),
+        (_, None) => Err(SelectionError::Ambiguous(
+            within.into_iter().cloned().collect(),
+        )),
     }
 }

@@ -93,8 +93,8 @@ impl Source {
     /// own backup is used only if it is named, or is the only one.
     pub(super) async fn only(&self, store: &Store, own: Option<&str>) -> Result<Backup, Error> {
         let all = self.clusters(store).await?;
-        let meant = (all.iter()).filter(|id| all.len() == 1 || Some(&*id.to_string()) != own);
-        if let [id] = meant.collect::<Vec<_>>()[..] {
+        let candidates = (all.iter()).filter(|id| all.len() == 1 || Some(&*id.to_string()) != own);
+        if let [id] = candidates.collect::<Vec<_>>()[..] {
             return self.open(store, *id).await;
         }
         Err(Error::Failed(format!(
@@ -110,7 +110,7 @@ async fn describe(store: &Store, clusters: Vec<ClusterId>, own: Option<&str>) ->
     let mut text = String::new();
     for id in clusters {
         let archive = Archive::new(store, id, Arc::default());
-        let facts = match Backup::open(archive, None, OnDamage::Skip).await {
+        let summary = match Backup::open(archive, None, OnDamage::Skip).await {
             Ok(Some(backup)) => {
                 let topics = backup.catalog.topics.iter();
                 let names = some_of(
@@ -126,7 +126,7 @@ async fn describe(store: &Store, clusters: Vec<ClusterId>, own: Option<&str>) ->
         };
         let is_own = Some(&*id.to_string()) == own;
         let mark = if is_own { " (the target)" } else { "" };
-        text += &format!("\n  {id}{mark}  {facts}");
+        text += &format!("\n  {id}{mark}  {summary}");
     }
     text
 }

@@ -16,46 +16,53 @@ use chronik_io::sync::Mutex;
 use futures_util::future::{Either, select};
 use tokio::time::timeout;
 
-const PATIENCE_MIN: Duration = Duration::from_secs(2);
+const HEDGE_DELAY_MIN: Duration = Duration::from_secs(2);
 /// A read is resent only after this multiple of the last latency, plus the minimum, so that a slow link does not get
 /// every request twice.
-const PATIENCE_FACTOR: u32 = 4;
+const HEDGE_DELAY_FACTOR: u32 = 4;
 
 #[derive(Clone, Debug)]
-struct Careful {
+struct HedgedStore {
     clock: Clock,
     store: Arc<dyn ObjectStore>,
     /// The latency of the last response.
-    last: Arc<Mutex<Duration>>,
+    last_latency: Arc<Mutex<Duration>>,
 }
 
-pub(super) fn careful(store: &Store, clock: &Clock) -> Store {
+pub(super) fn with_hedged_reads(store: &Store, clock: &Clock) -> Store {
     Store {
         url: store.url.clone(),
-        objects: Arc::new(Careful {
+        objects: Arc::new(HedgedStore {
             store: Arc::clone(&store.objects),
             clock: clock.clone(),
-            last: Arc::default(),
+            last_latency: Arc::default(),
         }),
     }
 }
 
-impl Careful {
+impl HedgedStore {
     fn read<T: Send + 'static>(
         &self,
         request: impl Fn(&dyn ObjectStore) -> IoFuture<T> + Send + 'static,
     ) -> IoFuture<T> {
-        let (Self { clock, store, last }, began) = (self.clone(), self.clock.now());
+        let (
+            Self {
+                clock,
+                store,
+                last_latency,
+            },
+            began,
+        ) = (self.clone(), self.clock.now());
         let mut first = request(&*store);
         Box::pin(async move {
-            let patience = PATIENCE_MIN + *last.lock() * PATIENCE_FACTOR;
-            if let Ok(response) = timeout(patience, &mut first).await {
-                *last.lock() = clock.now().since(began);
+            let hedge_delay = HEDGE_DELAY_MIN + *last_latency.lock() * HEDGE_DELAY_FACTOR;
+            if let Ok(response) = timeout(hedge_delay, &mut first).await {
+                *last_latency.lock() = clock.now().since(began);
                 return response;
             }
             let (response, other) = match select(first, request(&*store)).await {
                 Either::Left(ended) => {
-                    *last.lock() = clock.now().since(began);
+                    *last_latency.lock() = clock.now().since(began);
                     ended
                 }
                 Either::Right(ended) => ended,
@@ -68,7 +75,7 @@ impl Careful {
     }
 }
 
-impl ObjectStore for Careful {
+impl ObjectStore for HedgedStore {
     fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes> {
         let this = self.clone();
         let key = key.to_owned();

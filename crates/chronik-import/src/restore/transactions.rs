@@ -24,7 +24,7 @@ use crate::requests::Import;
 use crate::route::{Fault, Side};
 
 /// A transaction that is open at the target.
-struct Open {
+struct OpenTransaction {
     producer: ActiveProducer,
     /// The offset of its marker, if it was aborted.
     aborted_at: Option<Offset>,
@@ -106,12 +106,12 @@ impl Restore<'_> {
         &self,
         job: &Job<'_>,
         producers: Vec<ActiveProducer>,
-    ) -> Result<Vec<Open>, ArchiveError> {
+    ) -> Result<Vec<OpenTransaction>, ArchiveError> {
         let mut open = Vec::new();
         for producer in producers {
             if let Some(start) = producer.transaction_start {
                 let aborted_at = self.aborted_at(job, producer.identity.id, start).await?;
-                open.push(Open {
+                open.push(OpenTransaction {
                     producer,
                     aborted_at,
                 });
@@ -144,10 +144,10 @@ impl Restore<'_> {
         Ok(aborted.map(|entry| entry.last_offset))
     }
 
-    fn markers(&self, open: &[Open], first_offset: i64) -> Bytes {
+    fn markers(&self, open: &[OpenTransaction], first_offset: i64) -> Bytes {
         let mut batches = BytesMut::new();
         for (
-            Open {
+            OpenTransaction {
                 producer,
                 aborted_at,
             },

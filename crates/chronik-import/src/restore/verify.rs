@@ -23,7 +23,7 @@ use super::damage::{self, DamagedObject};
 use super::records::reads_ahead;
 use super::select::{has_opted_out, is_named};
 use super::source::{Moment, Source, covered, newest_points, partition_keys};
-use super::store::careful;
+use super::store::with_hedged_reads;
 use crate::error::Error;
 use crate::observer::Observer;
 use crate::throttle::Throttle;
@@ -99,7 +99,7 @@ pub async fn verify_backups(
         at: options.at,
         on_damage: OnDamage::Skip,
     };
-    let store = &careful(store, clock);
+    let store = &with_hedged_reads(store, clock);
     let throttle = |rate| Throttle::new(rate, clock.now());
     let verifier = Verifier {
         options,

@@ -43,7 +43,7 @@ impl Restore<'_> {
     /// After a failure or damage, checks whether the backup has meanwhile left the restore window, in which case a
     /// sweep may be the cause. Marks the topics with missing objects as failed then, so that they do not count as
     /// restored.
-    pub(super) async fn fail_if_overtaken(
+    pub(super) async fn fail_if_expired(
         &self,
         plan: &[&PlannedTopic],
         failed: &mut BTreeMap<String, String>,

@@ -64,7 +64,7 @@ impl Comparison<'_> {
                 let copies = copy.as_ref().map(|batch| target.records_of(batch));
                 let originals = originals.transpose()?.unwrap_or_default();
                 let found = first_difference(&originals, &copies.transpose()?.unwrap_or_default());
-                let kind = || other_kind(original.as_ref()?, copy.as_ref()?);
+                let kind = || batch_kind_difference(original.as_ref()?, copy.as_ref()?);
                 if let Some(found) = found.or_else(kind) {
                     return Ok(Some(found));
                 }
@@ -196,7 +196,7 @@ fn is_verbatim(a: &Batch, b: &Batch) -> bool {
         && a.bytes[BatchHeader::SIZE..] == b.bytes[BatchHeader::SIZE..]
 }
 
-fn other_kind(a: &Batch, b: &Batch) -> Found {
+fn batch_kind_difference(a: &Batch, b: &Batch) -> Found {
     let kind = |header: &BatchHeader| (header.is_transactional(), header.is_control());
     let what = "the record is transactional, or a marker, on one side only";
     (kind(&a.header) != kind(&b.header)).then(|| (a.header.base_offset, what.to_owned()))

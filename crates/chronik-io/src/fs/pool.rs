@@ -98,13 +98,13 @@ impl Pool {
         let shared = Arc::clone(&self.0);
         let started = crate::thread::spawn("chronik-disk", move || shared.work());
         if started.is_err() {
-            self.without_new_thread();
+            self.handle_spawn_failure();
         }
     }
 
     /// Handles a failure to spawn a thread. The existing threads run the queued jobs; if there are none, the calling
     /// thread runs them.
-    fn without_new_thread(&self) {
+    fn handle_spawn_failure(&self) {
         let mut state = self.0.lock();
         state.threads -= 1;
         self.0.work.notify_one();
@@ -165,20 +165,20 @@ impl Shared {
 }
 
 impl State {
-    fn background_room(&self) -> usize {
+    fn free_background_threads(&self) -> usize {
         THREADS_MAX - COMMIT_THREADS - self.background_running
     }
 
     /// The number of jobs that a thread could take now.
     fn runnable(&self) -> usize {
-        self.commits.len() + self.background.len().min(self.background_room())
+        self.commits.len() + self.background.len().min(self.free_background_threads())
     }
 
     fn take(&mut self) -> Option<(Urgency, Job)> {
         if let Some(job) = self.commits.pop_front() {
             return Some((Urgency::Commit, job));
         }
-        if self.background_room() == 0 {
+        if self.free_background_threads() == 0 {
             return None;
         }
         let job = self.background.pop_front()?;
@@ -218,7 +218,11 @@ mod tests {
             let commits = [i, i + 1].map(|n| pool.run(Urgency::Commit, move || Ok(n)));
             for (n, commit) in (i..).zip(commits) {
                 let done = tokio::time::timeout(Duration::from_secs(30), commit).await;
-                assert_eq!(done.expect("it waits behind background work").unwrap(), n);
+                assert_eq!(
+                    done.expect("the commit is stuck behind background work")
+                        .unwrap(),
+                    n
+                );
             }
         }
         for (release, ended) in held {
@@ -228,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_job_runs_whatever_the_mixture() {
+    async fn every_job_runs_in_any_mix_of_commits_and_background_work() {
         let pool = Pool::default();
         let rng = crate::Rng::seeded(1);
         let mut waits = Vec::new();

@@ -40,7 +40,7 @@ const DIRECTORY_MODE: u32 = 0o750;
 /// With at least this many files or directories, one `syncfs` is cheaper than syncing each of them. For 8,000 files of
 /// 8 KiB it took 0.7 s instead of 1.9 s, and a tenth of the CPU time.
 #[cfg(target_os = "linux")]
-const MANY: usize = 256;
+const SYNCFS_FILES_MIN: usize = 256;
 /// The maximum number of threads that sync files in parallel when `syncfs` is not used.
 #[cfg(target_os = "linux")]
 const SYNC_THREADS_MAX: usize = 8;
@@ -110,7 +110,7 @@ impl Disk for RealDisk {
         if mode == OpenMode::Read && file.metadata()?.is_dir() {
             return Err(Errno::ISDIR.into());
         }
-        read_what_is_asked_for(&file);
+        disable_read_ahead(&file);
         Ok(Arc::new(RealFile {
             fd: Arc::new(file.into()),
             pool: Arc::clone(&self.pool),
@@ -346,7 +346,7 @@ impl File for RealFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn cut_sent(&self, len: u64) -> io::Result<()> {
+    fn truncate_preserving_sent(&self, len: u64) -> io::Result<()> {
         page_cache::detach(&self.fd, len)?;
         self.set_len(len)
     }
@@ -503,19 +503,19 @@ fn lock_exclusively(fd: &OwnedFd) -> io::Result<()> {
 fn write_all(fd: &OwnedFd, bufs: &[Bytes], mut offset: u64) -> io::Result<()> {
     use std::io::IoSlice;
 
-    let full = || bufs.iter().filter(|buf| !buf.is_empty());
+    let non_empty = || bufs.iter().filter(|buf| !buf.is_empty());
     // A typical group commit has only a few buffers, so avoid a heap allocation for them.
     let mut few = [IoSlice::new(&[]); 16];
     let mut many;
     let mut rest: &mut [IoSlice<'_>] = if bufs.len() <= few.len() {
         let mut count = 0;
-        for buf in full() {
+        for buf in non_empty() {
             few[count] = IoSlice::new(buf);
             count += 1;
         }
         &mut few[..count]
     } else {
-        many = full().map(|buf| IoSlice::new(buf)).collect::<Vec<_>>();
+        many = non_empty().map(|buf| IoSlice::new(buf)).collect::<Vec<_>>();
         &mut many
     };
     while !rest.is_empty() {
@@ -552,9 +552,9 @@ fn write_zeros(fd: &OwnedFd, len: u64) -> io::Result<()> {
     let zeros = Bytes::from(vec![0; ZEROS_LEN]);
     let mut at = len_of(fd)?;
     while at < len {
-        let now = usize::try_from(len - at).map_or(ZEROS_LEN, |left| left.min(ZEROS_LEN));
-        write_all(fd, &[zeros.slice(..now)], at)?;
-        at += now as u64;
+        let chunk_len = usize::try_from(len - at).map_or(ZEROS_LEN, |left| left.min(ZEROS_LEN));
+        write_all(fd, &[zeros.slice(..chunk_len)], at)?;
+        at += chunk_len as u64;
     }
     Ok(())
 }
@@ -675,8 +675,8 @@ fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
         .iter()
         .map(|file| file.descriptor().ok_or_else(no_descriptor));
     let fds = fds.collect::<io::Result<Vec<_>>>()?;
-    if fds.len() < MANY {
-        return sync_together(&fds);
+    if fds.len() < SYNCFS_FILES_MIN {
+        return sync_in_parallel(&fds);
     }
     let mut by_device = std::collections::BTreeMap::<_, Vec<_>>::new();
     for fd in fds {
@@ -692,8 +692,8 @@ fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
 
 #[cfg(target_os = "linux")]
 fn sync_on_one_filesystem(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
-    if fds.len() < MANY / 2 || !sync_filesystem(fds[0])? {
-        return sync_together(fds);
+    if fds.len() < SYNCFS_FILES_MIN / 2 || !sync_filesystem(fds[0])? {
+        return sync_in_parallel(fds);
     }
     // `syncfs` does not report errors per file (and before Linux 5.8 reports no write errors at all), so each file is
     // checked.
@@ -707,7 +707,7 @@ fn sync_on_one_filesystem(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
 /// need a commit of its own. So the data of all files is written to the device first, and the syncs then run in
 /// parallel, which also lets them share the commit for data that is appended meanwhile.
 #[cfg(target_os = "linux")]
-fn sync_together(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+fn sync_in_parallel(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     if let [fd] = fds {
         return sync_data(fd);
     }
@@ -772,7 +772,7 @@ fn sync_range(fd: BorrowedFd<'_>, (offset, len): (i64, i64), flags: u32) -> io::
 /// Makes the entries of directories durable. Returns the directories that do not exist.
 #[cfg(target_os = "linux")]
 fn sync_directories(dirs: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
-    let is_many = dirs.len() >= MANY;
+    let is_many = dirs.len() >= SYNCFS_FILES_MIN;
     let (mut missing, mut synced_devices) = (Vec::new(), Vec::new());
     for dir in dirs {
         let done = open_directory(&dir).and_then(|fd| {
@@ -797,13 +797,13 @@ fn sync_directories(dirs: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
 /// Turns off the kernel's read-ahead. Every reader knows how much it needs, and requests read-ahead with
 /// [`File::will_need`]. The kernel may read 8 MiB ahead at once, and a sync of the journal would wait behind that read.
 #[cfg(target_os = "linux")]
-fn read_what_is_asked_for(file: &std::fs::File) {
+fn disable_read_ahead(file: &std::fs::File) {
     // This is only a hint: a failure costs nothing but latency.
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::Random);
 }
 
 #[cfg(not(target_os = "linux"))]
-fn read_what_is_asked_for(_file: &std::fs::File) {}
+fn disable_read_ahead(_file: &std::fs::File) {}
 
 #[cfg(target_os = "linux")]
 fn start_writeback(fd: &OwnedFd, offset: u64, len: u64) {

@@ -330,7 +330,7 @@ impl Disk for SimDisk {
         let new = mode == OpenMode::CreateNew;
         let create = new || mode == OpenMode::CreateOrOpen;
         let mut state = self.live()?;
-        if state.faults.strike(Fault::NoDescriptor, path).is_some() {
+        if state.faults.trigger(Fault::NoDescriptor, path).is_some() {
             return Err(Errno::MFILE.into());
         }
         let (inode, made) = state.tree.open(path, create, new)?;
@@ -470,7 +470,7 @@ impl Shared {
         let inode = tree.inode(inode);
         inode.counters.syncs += 1;
         let path = inode.path.clone();
-        let hung = faults.strike(Fault::HungSync, &path);
+        let hung = faults.trigger(Fault::HungSync, &path);
         let delay = state.sync_delay(&path);
         if self.count_op(&mut state).is_err() {
             return Box::pin(std::future::pending());
@@ -486,7 +486,7 @@ impl Shared {
                     let mut state = shared.lock();
                     let dead = state.generation != generation || state.stopped;
                     if !dead && !hung.is_some_and(|fault| state.faults.is_active(fault)) {
-                        let fails = state.faults.strike(Fault::SyncError, &path).is_some();
+                        let fails = state.faults.trigger(Fault::SyncError, &path).is_some();
                         return finish(&mut state, fails);
                     }
                 }
@@ -517,37 +517,37 @@ impl State {
     }
 
     /// Bytes by which the file may grow before the disk is full.
-    fn room(&self) -> u64 {
+    fn free_bytes(&self) -> u64 {
         // The file sizes are only added up if the disk has a capacity limit.
         self.capacity
             .map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()))
     }
 
     fn write(&mut self, inode: InodeId, bufs: &[Bytes], offset: u64) -> io::Result<()> {
-        let asked: u64 = bufs.iter().map(|buf| buf.len() as u64).sum();
-        check_len(offset.saturating_add(asked))?;
-        let room = self.room();
+        let requested: u64 = bufs.iter().map(|buf| buf.len() as u64).sum();
+        check_len(offset.saturating_add(requested))?;
+        let free_bytes = self.free_bytes();
         let Self { tree, faults, .. } = self;
         let inode = tree.inode(inode);
         inode.counters.writes += 1;
-        if faults.strike(Fault::WriteError, &inode.path).is_some() {
+        if faults.trigger(Fault::WriteError, &inode.path).is_some() {
             return Err(Errno::IO.into());
         }
-        if offset + asked > inode.content().allocated()
-            && faults.strike(Fault::QuotaExceeded, &inode.path).is_some()
+        if offset + requested > inode.content().allocated()
+            && faults.trigger(Fault::QuotaExceeded, &inode.path).is_some()
         {
             return Err(Errno::DQUOT.into());
         }
-        let mut left = asked;
+        let mut left = requested;
         let mut result = Ok(());
-        if faults.strike(Fault::ShortWrite, &inode.path).is_some() {
-            left = asked / 2;
+        if faults.trigger(Fault::ShortWrite, &inode.path).is_some() {
+            left = requested / 2;
             result = Err(io::ErrorKind::WriteZero.into());
         }
         let content = inode.content();
         let lacking = (offset + left)
             .saturating_sub(content.allocated())
-            .saturating_sub(room);
+            .saturating_sub(free_bytes);
         if lacking > 0 {
             left = left.saturating_sub(lacking);
             result = Err(Errno::NOSPC.into());

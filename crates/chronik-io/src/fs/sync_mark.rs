@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stored_mark_is_read_and_any_wrong_bit_makes_it_void() {
+    fn a_stored_mark_is_decoded_and_any_flipped_bit_invalidates_it() {
         let stored = b"1 00000000000000000007 00000000000000001234 e73e247c\n";
         assert_eq!(encode([7, 1234]).as_bytes(), stored);
         assert_eq!(decode(stored), Some([7, 1234]));

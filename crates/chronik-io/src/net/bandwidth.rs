@@ -233,7 +233,7 @@ impl AsyncRead for FaultyReader {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.arrived.is_empty() && self.on_the_way.is_none() {
-            let Some((from, to)) = self.ends.filter(|(from, to)| faults::strikes(*from, *to))
+            let Some((from, to)) = self.ends.filter(|(from, to)| faults::has_fault(*from, *to))
             else {
                 return Pin::new(&mut self.socket).poll_read(cx, buf);
             };

@@ -161,7 +161,7 @@ pub(super) async fn before_connect(to: SocketAddr) -> io::Result<()> {
 }
 
 /// Whether a fault currently affects a connection between these addresses.
-pub(super) fn strikes(from: SocketAddr, to: SocketAddr) -> bool {
+pub(super) fn has_fault(from: SocketAddr, to: SocketAddr) -> bool {
     with_network(|network| {
         let mut faults = network
             .between(from.ip(), to.ip())

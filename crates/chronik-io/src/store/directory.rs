@@ -28,10 +28,10 @@ const SHARED_MODE: u32 = 0o777;
 /// A partial file that has not changed for this long is considered abandoned by its writer.
 const ABANDONED: Duration = Duration::from_secs(3_600);
 /// The timeout of a request. A write also gets the time that its bytes need at [`WRITE_BYTES_PER_SECOND_MIN`].
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const WRITE_BYTES_PER_SECOND_MIN: usize = 512 << 10;
 /// The timeout of a scan. It is long, because a listing may have millions of names.
-const SCAN_MAX: Duration = Duration::from_secs(900);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(900);
 /// The memory budget for requests that have timed out but whose threads still hang. Each such request counts as at
 /// least [`GIVEN_UP_BYTES_MIN`].
 const GIVEN_UP_BYTES_MAX: u32 = 64 << 20;
@@ -46,18 +46,18 @@ struct Limit {
 
 impl Limit {
     const SMALL: Self = Self {
-        time: SILENCE_MAX,
+        time: REQUEST_TIMEOUT,
         bytes: 0,
     };
     const SCAN: Self = Self {
-        time: SCAN_MAX,
+        time: SCAN_TIMEOUT,
         bytes: 0,
     };
 
     const fn of_write(bytes: usize) -> Self {
         let transfer = Duration::from_secs((bytes / WRITE_BYTES_PER_SECOND_MIN) as u64);
         Self {
-            time: SILENCE_MAX.saturating_add(transfer),
+            time: REQUEST_TIMEOUT.saturating_add(transfer),
             bytes,
         }
     }
@@ -248,7 +248,10 @@ fn scan(dir: &Path, mut visit: impl FnMut(&str)) -> io::Result<()> {
     };
     for entry in entries {
         let name = entry?.file_name();
-        if Path::new(&name).extension().is_none_or(|it| it != PARTIAL) {
+        if Path::new(&name)
+            .extension()
+            .is_none_or(|extension| extension != PARTIAL)
+        {
             name.to_str().into_iter().for_each(&mut visit);
         }
     }
@@ -266,10 +269,14 @@ fn clean(dir: &Path, is_final: bool) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         let is_abandoned = || {
-            let modified = path.metadata().and_then(|it| it.modified());
+            let modified = path.metadata().and_then(|metadata| metadata.modified());
             modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED))
         };
-        if path.extension().is_some_and(|it| it == PARTIAL) && (is_final || is_abandoned()) {
+        if path
+            .extension()
+            .is_some_and(|extension| extension == PARTIAL)
+            && (is_final || is_abandoned())
+        {
             unless_missing(fs::remove_file(path))?;
         }
     }
@@ -334,7 +341,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_that_hangs_fails_while_few_enough_others_do() {
+    async fn a_hung_request_times_out_only_while_hung_requests_fit_their_memory_budget() {
         let dir = tempfile::tempdir().unwrap();
         let store = Directory::new(dir.path().to_owned());
         let hang = || {
@@ -349,7 +356,11 @@ mod tests {
         };
         let ((first, release), (mut second, _held)) = (hang(), hang());
         assert_eq!(first.await.unwrap_err().kind(), ErrorKind::TimedOut);
-        assert!(tokio::time::timeout(SCAN_MAX, &mut second).await.is_err());
+        assert!(
+            tokio::time::timeout(SCAN_TIMEOUT, &mut second)
+                .await
+                .is_err()
+        );
         drop(release);
         assert_eq!(second.await.unwrap_err().kind(), ErrorKind::TimedOut);
     }

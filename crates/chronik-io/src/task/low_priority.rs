@@ -24,7 +24,7 @@ pub async fn at_low_priority(
         .enable_all()
         .build()?;
     let work = runtime.spawn(work);
-    let _runtime = Stopped(Some(runtime));
+    let _runtime = StopOnDrop(Some(runtime));
     if let Err(error) = work.await
         && let Ok(panic) = error.try_into_panic()
     {
@@ -34,9 +34,9 @@ pub async fn at_low_priority(
 }
 
 /// Stops the runtime on drop without blocking. Dropping a runtime directly would wait for its threads.
-struct Stopped(Option<Runtime>);
+struct StopOnDrop(Option<Runtime>);
 
-impl Drop for Stopped {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             crate::thread::stop_runtime(runtime);

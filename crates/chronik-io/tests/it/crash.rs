@@ -37,7 +37,7 @@ async fn durable(disk: &SimDisk, path: &str, content: &[u8]) -> Arc<dyn File> {
     file
 }
 
-async fn never<T>(wait: impl Future<Output = T>) {
+async fn assert_never_completes<T>(wait: impl Future<Output = T>) {
     let hour = Duration::from_secs(3600);
     assert!(tokio::time::timeout(hour, wait).await.is_err());
 }
@@ -96,7 +96,7 @@ async fn a_write_is_torn_between_sectors_and_never_inside_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_younger_write_in_a_sector_brings_the_older_one_along() {
+async fn a_write_survives_only_with_the_older_writes_to_its_sector() {
     let mut seen = BTreeSet::new();
     for seed in 0..200 {
         let disk = SimDisk::new();
@@ -150,7 +150,7 @@ async fn a_sync_that_has_not_ended_promises_nothing() {
     let mut commit = file.commit(vec![Bytes::from_static(b"new")], 0);
     assert!(tokio::time::timeout(slow / 2, &mut commit).await.is_err());
     disk.crash_losing_unsynced();
-    never(commit).await;
+    assert_never_completes(commit).await;
     assert_eq!(content(&disk, "/f").unwrap(), "old");
 }
 
@@ -179,7 +179,7 @@ async fn a_name_is_durable_only_after_its_directory_was_synced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_directory_that_was_not_synced_into_its_parent_takes_everything_along() {
+async fn a_directory_whose_parent_was_not_synced_is_lost_with_its_files() {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/d")).unwrap();
     durable(&disk, "/d/f", b"x").await;
@@ -200,7 +200,7 @@ async fn a_directory_sync_covers_the_names_from_before_it_was_called() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn names_survive_as_a_prefix_of_their_directory() {
+async fn a_prefix_of_a_directorys_unsynced_changes_survives_a_crash() {
     let mut seen = BTreeSet::new();
     for seed in 0..200 {
         let disk = SimDisk::new();
@@ -327,10 +327,10 @@ async fn handles_and_incarnations_from_before_a_crash_are_dead() {
         assert!(is_dead(file.len().unwrap_err()));
         assert!(is_dead(old.remove_file(path).unwrap_err()));
         assert!(is_dead(old.list(Path::new("/")).unwrap_err()));
-        never(waiting).await;
-        never(file.sync()).await;
-        never(file.commit(vec![], 0)).await;
-        never(old.sync_dir(Path::new("/"))).await;
+        assert_never_completes(waiting).await;
+        assert_never_completes(file.sync()).await;
+        assert_never_completes(file.commit(vec![], 0)).await;
+        assert_never_completes(old.sync_dir(Path::new("/"))).await;
         // Dropping the old incarnation's handles does not affect the new incarnation.
         drop((file, lock, old));
         let second = new.lock_dir(Path::new("/")).unwrap_err();
@@ -368,7 +368,7 @@ async fn the_same_seed_leaves_the_same_disk() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_stops_at_any_operation_and_keeps_what_was_promised() {
+async fn a_crash_at_any_operation_keeps_all_completed_commits() {
     /// Commits records one after the other, and counts the completed commits in `promised`.
     async fn workload(disk: &SimDisk, promised: &std::cell::Cell<u8>) -> std::io::Result<()> {
         let path = Path::new("/log");

@@ -64,7 +64,7 @@ async fn what_was_written_after_a_failed_sync_was_called_is_still_dirty() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_handle_that_was_open_hears_of_a_failed_sync_once() {
+async fn a_failed_sync_is_reported_once_to_every_handle_that_was_open() {
     let disk = SimDisk::new();
     let (one, two) = (open(&disk, "/f"), open(&disk, "/f"));
     disk.inject_times("/f", Fault::SyncError, 1);
@@ -88,7 +88,7 @@ async fn a_failed_sync_of_a_directory_leaves_its_names_undurable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reads_and_writes_fail_where_the_pattern_says_until_healed() {
+async fn reads_and_writes_of_matching_paths_fail_until_the_fault_is_removed() {
     let disk = SimDisk::new();
     let (log, index) = (open(&disk, "/0.log"), open(&disk, "/0.index"));
     write(&log, b"x", 0).unwrap();
@@ -142,7 +142,7 @@ fn a_short_write_leaves_a_part_behind() {
 }
 
 #[test]
-fn a_full_disk_takes_what_fits_and_recovers_when_there_is_room() {
+fn a_full_disk_writes_what_fits_and_recovers_when_space_is_freed() {
     let disk = SimDisk::new();
     disk.set_capacity(Some(100));
     let (one, two) = (open(&disk, "/1"), open(&disk, "/2"));
@@ -167,7 +167,7 @@ fn a_full_disk_takes_what_fits_and_recovers_when_there_is_room() {
 }
 
 #[test]
-fn within_what_was_allocated_a_full_disk_does_not_matter() {
+fn writes_to_preallocated_space_succeed_on_a_full_disk() {
     let disk = SimDisk::new();
     disk.set_capacity(Some(100));
     let (journal, other) = (open(&disk, "/journal"), open(&disk, "/other"));
@@ -217,7 +217,7 @@ async fn slow_syncs_of_one_disk_overlap_and_vary_within_their_bounds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bit_rot_stays_until_the_place_is_written_again() {
+async fn bit_rot_stays_until_the_byte_is_overwritten() {
     let disk = SimDisk::new();
     let file = open(&disk, "/f");
     write(&file, b"aaaa", 0).unwrap();
@@ -255,7 +255,7 @@ fn an_evicted_file_is_resident_again_after_a_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn counters_tell_what_was_asked_of_each_file_even_when_it_is_gone() {
+async fn io_is_counted_per_file_and_the_counts_outlive_the_file() {
     let disk = SimDisk::new();
     let journal = open(&disk, "/journal");
     let window = vec![Bytes::from_static(b"abc"), Bytes::from_static(b"de")];
@@ -286,7 +286,7 @@ async fn counters_tell_what_was_asked_of_each_file_even_when_it_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_has_what_was_durable_and_goes_its_own_way() {
+async fn a_copy_of_a_disk_has_the_durable_data_and_is_independent() {
     let disk = SimDisk::new();
     let file = open(&disk, "/f");
     file.commit(vec![Bytes::from_static(b"old")], 0)
@@ -300,7 +300,7 @@ async fn a_copy_has_what_was_durable_and_goes_its_own_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damage_is_on_the_medium_and_takes_what_was_not_synced() {
+async fn damage_is_durable_and_discards_unsynced_changes() {
     let disk = SimDisk::new();
     let file = open(&disk, "/f");
     file.commit(vec![Bytes::from_static(b"synced")], 0)

@@ -67,14 +67,14 @@ fn ops(with_lengths: bool) -> impl Strategy<Value = Vec<Op>> {
 
 /// The model of the disk. Files are numbered in order of creation, and names map to these numbers.
 #[derive(Default)]
-struct Account {
+struct Model {
     /// For each file, every content since its last sync, starting with the synced one.
     contents: Vec<Vec<Vec<u8>>>,
     /// Every set of names since the directory's last sync, starting with the synced one.
     names: Vec<BTreeMap<u8, usize>>,
 }
 
-impl Account {
+impl Model {
     fn new() -> Self {
         Self {
             contents: Vec::new(),
@@ -158,52 +158,52 @@ fn put(content: &mut Vec<u8>, offset: u16, data: &[u8]) {
 
 async fn run(ops: Vec<Op>, seed: u64, exact_sectors: bool) -> Result<(), TestCaseError> {
     let disk = SimDisk::new();
-    let mut account = Account::new();
+    let mut model = Model::new();
     let mut stamp = 0;
     let open = |name| -> Arc<dyn File> { disk.open(&path(name), OpenMode::CreateOrOpen).unwrap() };
     for op in ops {
         match op {
             Op::Write { file, offset, len } => {
-                let id = account.find_or_create(file);
+                let id = model.find_or_create(file);
                 let data = bytes_of(&mut stamp, len);
                 let slice = [data.clone()];
                 open(file).write_at(&slice, u64::from(offset)).unwrap();
-                account.edit(id, |content| put(content, offset, &data));
+                model.edit(id, |content| put(content, offset, &data));
             }
             Op::SetLen { file, len } => {
-                let id = account.find_or_create(file);
+                let id = model.find_or_create(file);
                 open(file).set_len(u64::from(len)).unwrap();
-                account.edit(id, |content| content.resize(usize::from(len), 0));
+                model.edit(id, |content| content.resize(usize::from(len), 0));
             }
             Op::Sync { file } => {
-                let id = account.find_or_create(file);
+                let id = model.find_or_create(file);
                 open(file).sync().await.unwrap();
-                let last = account.contents[id].pop().unwrap();
-                account.contents[id] = vec![last];
+                let last = model.contents[id].pop().unwrap();
+                model.contents[id] = vec![last];
             }
             Op::SyncAround { file, offset, len } => {
-                let id = account.find_or_create(file);
+                let id = model.find_or_create(file);
                 let handle = open(file);
                 let sync = handle.sync();
                 let data = bytes_of(&mut stamp, len);
                 let slice = [data.clone()];
                 handle.write_at(&slice, u64::from(offset)).unwrap();
                 sync.await.unwrap();
-                let covered = account.contents[id].pop().unwrap();
-                account.contents[id] = vec![covered];
-                account.edit(id, |content| put(content, offset, &data));
+                let covered = model.contents[id].pop().unwrap();
+                model.contents[id] = vec![covered];
+                model.edit(id, |content| put(content, offset, &data));
             }
             Op::Remove { file } => {
-                let there = account.present().contains_key(&file);
+                let there = model.present().contains_key(&file);
                 prop_assert_eq!(disk.remove_file(&path(file)).is_ok(), there);
-                account.rename_all(|names| {
+                model.rename_all(|names| {
                     names.remove(&file);
                 });
             }
             Op::Rename { from, to } => {
-                let there = account.present().contains_key(&from);
+                let there = model.present().contains_key(&from);
                 prop_assert_eq!(disk.rename(&path(from), &path(to)).is_ok(), there);
-                account.rename_all(|names| {
+                model.rename_all(|names| {
                     if let Some(id) = names.remove(&from) {
                         names.insert(to, id);
                     }
@@ -211,16 +211,16 @@ async fn run(ops: Vec<Op>, seed: u64, exact_sectors: bool) -> Result<(), TestCas
             }
             Op::SyncDir => {
                 disk.sync_dir(Path::new("/")).await.unwrap();
-                let last = account.names.pop().unwrap();
-                account.names = vec![last];
+                let last = model.names.pop().unwrap();
+                model.names = vec![last];
             }
             Op::Kill => disk.kill(),
         }
     }
     // Before the crash, every file has its latest content.
-    for (name, id) in account.present() {
+    for (name, id) in model.present() {
         let file = disk.open(&path(*name), OpenMode::Read).unwrap();
-        prop_assert_eq!(&read(&*file), account.contents[*id].last().unwrap());
+        prop_assert_eq!(&read(&*file), model.contents[*id].last().unwrap());
     }
 
     disk.crash(&Rng::seeded(seed));
@@ -235,24 +235,24 @@ async fn run(ops: Vec<Op>, seed: u64, exact_sectors: bool) -> Result<(), TestCas
         })
         .collect();
     let mut why = Vec::new();
-    let explained = account.names.iter().any(|names| {
+    let explained = model.names.iter().any(|names| {
         names.keys().eq(found.keys())
-            && names.iter().all(|(name, id)| {
-                match account.allows(*id, &found[name], exact_sectors) {
+            && names.iter().all(
+                |(name, id)| match model.allows(*id, &found[name], exact_sectors) {
                     Ok(()) => true,
                     Err(reason) => {
                         why.push(format!("file {name}: {reason}"));
                         false
                     }
-                }
-            })
+                },
+            )
     });
     let names: Vec<_> = found.keys().collect();
     prop_assert!(
         explained,
         "left {:?}, allowed {:?}: {:?}",
         names,
-        account.names,
+        model.names,
         why
     );
 
@@ -278,12 +278,12 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(1000) })]
 
     #[test]
-    fn a_crash_leaves_only_sectors_that_once_were(ops in ops(false), seed in any::<u64>()) {
+    fn every_sector_after_a_crash_is_a_version_that_was_written(ops in ops(false), seed in any::<u64>()) {
         block_on(run(ops, seed, true))?;
     }
 
     #[test]
-    fn a_crash_between_changes_of_length_leaves_only_bytes_that_once_were(
+    fn with_length_changes_every_byte_after_a_crash_was_written_or_is_zero(
         ops in ops(true), seed in any::<u64>(),
     ) {
         block_on(run(ops, seed, false))?;

@@ -15,7 +15,7 @@ async fn serve(listener: net::TcpListener) -> std::io::Result<()> {
 }
 
 /// Sends a message and checks the echo.
-async fn ask(addr: &str) -> std::io::Result<()> {
+async fn request_echo(addr: &str) -> std::io::Result<()> {
     let mut stream = net::connect(addr).await?;
     assert_eq!(
         stream.peer_addr()?.port(),
@@ -34,35 +34,35 @@ mod real {
 
     use super::*;
 
-    async fn converse(bound: &str, asked: &str) {
+    async fn check_echo(bound: &str, asked: &str) {
         let listener = net::bind(&format!("{bound}:0")).await.unwrap();
         let addr = format!("{asked}:{}", listener.local_addr().unwrap().port());
-        let (served, asked) = tokio::join!(serve(listener), ask(&addr));
+        let (served, asked) = tokio::join!(serve(listener), request_echo(&addr));
         served.unwrap();
         asked.unwrap();
     }
 
     #[tokio::test]
     async fn a_name_and_an_address_are_bound_and_connected_to() {
-        converse("127.0.0.1", "127.0.0.1").await;
-        converse("localhost", "localhost").await;
+        check_echo("127.0.0.1", "127.0.0.1").await;
+        check_echo("localhost", "localhost").await;
     }
 
     #[tokio::test]
     async fn an_ipv6_address_in_brackets_is_bound_and_connected_to() {
         // Containers often have no IPv6 at all. A unit test covers the address parsing without it.
         if net::bind("[::1]:0").await.is_ok() {
-            converse("[::1]", "[::1]").await;
+            check_echo("[::1]", "[::1]").await;
         }
     }
 
     #[tokio::test]
     async fn every_address_of_the_machine_is_bound_in_both_families() {
-        converse("[::]", "127.0.0.1").await;
+        check_echo("[::]", "127.0.0.1").await;
         if net::bind("[::1]:0").await.is_ok() {
-            converse("[::]", "[::1]").await;
+            check_echo("[::]", "[::1]").await;
         }
-        converse("0.0.0.0", "127.0.0.1").await;
+        check_echo("0.0.0.0", "127.0.0.1").await;
         let four = net::bind("0.0.0.0:0").await.unwrap();
         assert!(four.local_addr().unwrap().is_ipv4());
     }
@@ -86,14 +86,14 @@ mod real {
 mod simulated {
     use super::*;
 
-    fn converse(bound: &'static str, asked: &'static str) {
+    fn check_echo(bound: &'static str, asked: &'static str) {
         let mut sim = turmoil::Builder::new().build();
         sim.host("server", move || async move {
             serve(net::bind(bound).await?).await?;
             Ok(())
         });
         sim.client("client", async move {
-            ask(asked).await?;
+            request_echo(asked).await?;
             Ok(())
         });
         sim.run().unwrap();
@@ -101,9 +101,9 @@ mod simulated {
 
     #[test]
     fn a_host_is_reached_by_its_name_whatever_it_bound_to() {
-        converse("0.0.0.0:9092", "server:9092");
-        converse("[::]:9092", "server:9092");
-        converse("server:9092", "server:9092");
+        check_echo("0.0.0.0:9092", "server:9092");
+        check_echo("[::]:9092", "server:9092");
+        check_echo("server:9092", "server:9092");
     }
 
     #[test]
@@ -111,7 +111,7 @@ mod simulated {
         let mut sim = turmoil::Builder::new().build();
         sim.client("alone", async {
             let listener = net::bind("localhost:9092").await?;
-            let (served, asked) = tokio::join!(serve(listener), ask("localhost:9092"));
+            let (served, asked) = tokio::join!(serve(listener), request_echo("localhost:9092"));
             served?;
             asked?;
             Ok(())

@@ -69,7 +69,7 @@ impl FileHeader {
         let Some(mut input) = bytes.get(..HEADER_BYTES) else {
             return Ok(None);
         };
-        let fits = checksum(&input[..HEADER_BYTES - 4]);
+        let computed_crc = checksum(&input[..HEADER_BYTES - 4]);
         if input.get_u32() != MAGIC {
             return Ok(None);
         }
@@ -79,7 +79,7 @@ impl FileHeader {
             first_live: input.get_u64(),
             first_frame: input.get_u64(),
         };
-        if input.get_u32() != fits {
+        if input.get_u32() != computed_crc {
             return Ok(None);
         }
         if version > VERSION {
@@ -125,16 +125,16 @@ impl JournalFile {
         };
         made.file
             .allocate(bytes)
-            .map_err(|error| made.give_up(disk, error))?;
+            .map_err(|error| made.remove_after_error(disk, error))?;
         Ok(made)
     }
 
     /// The second half of [`Self::prepare`]: writes zeros to a range. On an error the file is deleted.
     pub(crate) fn fill(&self, disk: &dyn Disk, range: Range<u64>) -> Result<(), FileError> {
-        write_zeros(&*self.file, range).map_err(|error| self.give_up(disk, error))
+        write_zeros(&*self.file, range).map_err(|error| self.remove_after_error(disk, error))
     }
 
-    fn give_up(&self, disk: &dyn Disk, error: std::io::Error) -> FileError {
+    fn remove_after_error(&self, disk: &dyn Disk, error: std::io::Error) -> FileError {
         // A file without a header is harmless. If it cannot be deleted now, the next start finds it.
         let _ = disk.remove_file(&self.path);
         FileError::new("write", &self.path, error)

@@ -140,14 +140,14 @@ impl Files {
     }
 
     /// Whether the file being written and the next one have less than half a full-size file left.
-    pub(crate) fn is_short_of_room(&self) -> bool {
+    pub(crate) fn is_low_on_space(&self) -> bool {
         let inner = self.inner.lock();
         let next_bytes = inner.next().map_or(0, |next| next.bytes);
         inner.unwritten_bytes + next_bytes < inner.full_size(&self.options) / 2
     }
 
     /// Bytes that can be journaled before the writer begins its last file, which starts a checkpoint.
-    pub(crate) fn room_bytes(&self) -> u64 {
+    pub(crate) fn available_bytes(&self) -> u64 {
         let inner = self.inner.lock();
         match inner.free.as_slice() {
             [_spare, _last, others @ ..] => {

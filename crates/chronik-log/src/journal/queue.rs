@@ -139,7 +139,7 @@ impl<L> Queue<L> {
     }
 
     /// Waits for `count` more entries, or until `bytes` are pending, but no longer than `timeout`.
-    pub(crate) async fn gather(&self, (count, bytes): (usize, u64), patience: Duration) {
+    pub(crate) async fn gather(&self, (count, bytes): (usize, u64), timeout: Duration) {
         let has_all = || {
             let mut inner = self.lock();
             inner.wanted = (count, bytes);
@@ -150,7 +150,7 @@ impl<L> Queue<L> {
                 self.work.notified().await;
             }
         };
-        let _ = tokio::time::timeout(patience, waited).await;
+        let _ = tokio::time::timeout(timeout, waited).await;
         self.lock().wanted = ANY;
     }
 
@@ -177,7 +177,7 @@ impl<L> Queue<L> {
     }
 
     /// Requests a switch to the next file. The receiver gets an error if there is no next file.
-    pub(crate) fn ask_for_next_file(&self) -> oneshot::Receiver<()> {
+    pub(crate) fn request_next_file(&self) -> oneshot::Receiver<()> {
         let (sender, done) = oneshot::channel();
         {
             let mut inner = self.lock();

@@ -56,7 +56,7 @@ pub(crate) enum Operation {
 
 /// The state and the operations that the journal holds for one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Traced {
+pub(crate) struct JournaledPartition {
     pub(crate) name: TopicName,
     pub(crate) class: Durability,
     pub(crate) state: Option<State>,
@@ -80,7 +80,7 @@ pub struct JournalHole {
 }
 
 /// A file's index and a byte position in it.
-type Spot = (usize, u64);
+type FilePosition = (usize, u64);
 
 /// The result of scanning the journal, which is the input of recovery.
 #[derive(Debug, Default)]
@@ -89,7 +89,7 @@ pub(crate) struct Scanned {
     pub(crate) live: Vec<(FileHeader, JournalFile)>,
     /// Files that are unused or superseded.
     pub(crate) dead: Vec<JournalFile>,
-    pub(crate) partitions: BTreeMap<LogId, Traced>,
+    pub(crate) partitions: BTreeMap<LogId, JournaledPartition>,
     pub(crate) deleted: BTreeMap<LogId, TopicName>,
     pub(crate) hole: Option<JournalHole>,
     /// The evidence, if the journal has lost synced frames at its end.
@@ -176,9 +176,9 @@ impl Scanned {
     }
 
     /// Reads a byte range of a live file.
-    pub(crate) fn fetch(&self, place: JournalRange) -> Result<Bytes, FileError> {
-        let file = &self.live[place.file].1;
-        read_up_to(&*file.file, place.position, place.bytes)
+    pub(crate) fn fetch(&self, range: JournalRange) -> Result<Bytes, FileError> {
+        let file = &self.live[range.file].1;
+        read_up_to(&*file.file, range.position, range.bytes)
             .map_err(|e| FileError::new("read", &file.path, e))
     }
 
@@ -202,7 +202,7 @@ impl Scanned {
                 at = (at.0 + 1, FRAMES_AT);
                 continue;
             }
-            let Some((behind, frame)) = self.behind_hole(at)? else {
+            let Some((behind, frame)) = self.find_frame_after_hole(at)? else {
                 break;
             };
             if self.hole.is_none() {
@@ -223,7 +223,10 @@ impl Scanned {
 
     /// Finds the first frame after an invalid one which proves that the invalid frame had been durable. Returns its
     /// position and sequence.
-    fn behind_hole(&mut self, at: Spot) -> Result<Option<(Spot, u64)>, OpenError> {
+    fn find_frame_after_hole(
+        &mut self,
+        at: FilePosition,
+    ) -> Result<Option<(FilePosition, u64)>, OpenError> {
         let missing = self.next_frame;
         let end = self.live[at.0].1.bytes;
         let mut position = at.1 + FRAME_ALIGN;
@@ -245,7 +248,7 @@ impl Scanned {
         Ok(next.map(|frame| ((at.0 + 1, FRAMES_AT), frame)))
     }
 
-    fn read_ahead(&mut self, (file, position): Spot) {
+    fn read_ahead(&mut self, (file, position): FilePosition) {
         let journal = &self.live[file].1;
         let end = journal.bytes.min(position + READ_AHEAD_BYTES);
         if self.read_ahead.0 != file {
@@ -322,7 +325,7 @@ impl Scanned {
                 self.deleted.remove(&id);
                 self.partitions
                     .entry(id)
-                    .or_insert_with(|| Traced::new(name, class));
+                    .or_insert_with(|| JournaledPartition::new(name, class));
                 return;
             }
             Record::State(state) => {
@@ -330,7 +333,7 @@ impl Scanned {
                 let traced = self
                     .partitions
                     .entry(id)
-                    .or_insert_with(|| Traced::new(state.name.clone(), state.class));
+                    .or_insert_with(|| JournaledPartition::new(state.name.clone(), state.class));
                 traced.class = state.class;
                 traced.journaled = traced.journaled.max(state.journaled);
                 traced.operations = traced.operations.split_off(&(state.covered + 1));
@@ -374,7 +377,7 @@ impl Scanned {
     }
 }
 
-impl Traced {
+impl JournaledPartition {
     pub(crate) fn new(name: TopicName, class: Durability) -> Self {
         Self {
             name,

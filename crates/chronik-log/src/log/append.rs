@@ -15,7 +15,7 @@ use super::{Gate, OWNER_FILE, PartitionLog, State};
 use crate::batch::{Assignment, Batches, Header, headers};
 use crate::config::TimestampType;
 use crate::error::{AppendError, FileError, unless_out_of_space};
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 use crate::journal::record::Record;
 use crate::producers::{Producers, Relation, VerificationGuard};
 use crate::transactions::ControlRecord;
@@ -138,12 +138,12 @@ impl PartitionLog {
             });
         }
         let base_offset = state.log_end;
-        let place = Assignment {
+        let assignment = Assignment {
             base_offset,
             leader_epoch,
             stamp: stamped.then(|| now.as_millis()),
         };
-        self.append_placed(state, Batches::placed(&batch, place), now)?;
+        self.append_placed(state, Batches::placed(&batch, assignment), now)?;
         Ok(Appended {
             base_offset,
             last_offset: base_offset.plus(i64::from(header.last_offset_delta)),
@@ -340,7 +340,7 @@ impl PartitionLog {
         }
         let disk = &*self.shared.env.disk;
         if !state.directory.is_own {
-            self.set_leftover_aside()?;
+            self.clear_leftover_dir()?;
             state.directory.is_own = true;
         }
         disk.create_dir_all(&self.dir)
@@ -358,7 +358,7 @@ impl PartitionLog {
 
     /// Moves an existing directory with this log's name out of the way. The remains of a creation that never became
     /// durable are deleted. A directory with another topic id is kept as a stray, as in Kafka.
-    fn set_leftover_aside(&self) -> Result<(), FileError> {
+    fn clear_leftover_dir(&self) -> Result<(), FileError> {
         // A crash can leave a `partition.metadata` without an id, or an empty directory.
         let is_empty = || {
             self.shared
@@ -386,7 +386,7 @@ impl PartitionLog {
 
     pub(super) fn dir_owner(&self) -> Result<DirOwner, FileError> {
         let path = self.dir.join(OWNER_FILE);
-        let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
+        let Some(file) = open_if_exists(&*self.shared.env.disk, &path, OpenMode::Read)? else {
             return Ok(DirOwner::Unmarked);
         };
         let bytes = chronik_io::fs::read_up_to(&*file, 0, 256)
@@ -418,7 +418,7 @@ impl PartitionLog {
                     || is_old(active, state, first.max_timestamp, now);
                 // A closed segment keeps its file descriptor until a checkpoint. If no descriptor is left for a new
                 // segment, the roll is postponed.
-                let is_postponed = active.dirty && self.shared.descriptors.are_used_up();
+                let is_postponed = active.dirty && self.shared.descriptors.is_at_limit();
                 active.size > 0 && (is_full || (is_due && !is_postponed))
             }
         };

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::checkpoint::{Scope, sync};
 use super::segment::Segment;
 use super::{Gate, PartitionLog, State};
-use crate::error::{FileError, LogError, unless_refused};
+use crate::error::{FileError, LogError, tolerate_failed_deletion};
 use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers::Producers;
 use crate::shared::remover::WaitsForDirectory;
@@ -300,8 +300,8 @@ impl PartitionLog {
     }
 
     pub(super) fn apply_truncate(&self, state: &mut State, to: Offset) -> Result<(), FileError> {
-        self.cut_files(state, to)?;
-        self.cut_cleaned(state, to)?;
+        self.truncate_files(state, to)?;
+        self.truncate_cleaner_offset(state, to)?;
         state.log_end = to;
         state.durable_end = state.durable_end.min(to);
         state.log_start = state.log_start.min(to);
@@ -319,7 +319,7 @@ impl PartitionLog {
     }
 
     /// Truncates segments and indexes so that the log ends at the batch boundary `to`.
-    pub(super) fn cut_files(&self, state: &mut State, to: Offset) -> Result<(), FileError> {
+    pub(super) fn truncate_files(&self, state: &mut State, to: Offset) -> Result<(), FileError> {
         let (at, position, _) = self.boundary(state, to)?;
         while state.segments.len() > at + 1 {
             if let Some(segment) = state.segments.pop_back() {
@@ -352,7 +352,7 @@ impl PartitionLog {
         let is_forward = start >= state.log_end;
         let check = |removed| {
             if is_forward {
-                unless_refused(removed)
+                tolerate_failed_deletion(removed)
             } else {
                 removed
             }
@@ -362,7 +362,7 @@ impl PartitionLog {
             state.directory.names_dirty = true;
         }
         check(self.remove_snapshots(Offset::ZERO, Offset::new(i64::MAX)))?;
-        self.cut_cleaned(state, Offset::ZERO)?;
+        self.truncate_cleaner_offset(state, Offset::ZERO)?;
         state.log_start = start;
         state.journaled_start = start;
         state.log_end = start;
@@ -418,7 +418,7 @@ impl PartitionLog {
                 if segment.aborted.is_some() {
                     state.transactions.invalidate_views();
                 }
-                unless_refused(self.delete_segment_later(segment))?;
+                tolerate_failed_deletion(self.delete_segment_later(segment))?;
                 state.directory.names_dirty = true;
                 state.changes.generation += 1;
             }
@@ -451,7 +451,9 @@ impl PartitionLog {
         state.forget_aborted();
         if !state.directory.is_own {
             // This log has no files on disk, so a directory with its name belongs to another log.
-            self.shared.remover.has_no_directory(&self.dir_name);
+            self.shared
+                .remover
+                .finish_deletion_without_directory(&self.dir_name);
             return Ok(());
         }
         self.shared.remover.rename_for_deletion(&self.dir_name)
@@ -475,7 +477,7 @@ impl PartitionLog {
             Ok(()) => self.shared.remover.add_file_deletion(to),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
             // The longer name may need a new directory block, so on a full disk the file is removed directly.
-            Err(e) if chronik_io::is_out_of_space(&e) => self.remove_if_there(name)?,
+            Err(e) if chronik_io::is_out_of_space(&e) => self.remove_if_exists(name)?,
             Err(e) => return Err(FileError::new("rename", &path, e)),
         }
         Ok(())
@@ -494,12 +496,12 @@ impl PartitionLog {
     /// Unlinks the files of a segment that is not open.
     pub(super) fn remove_segment_files(&self, base: Offset) -> Result<(), FileError> {
         for suffix in [".log", ".index", ".timeindex", ".txnindex"] {
-            self.remove_if_there(&super::segment::file_name(base, suffix))?;
+            self.remove_if_exists(&super::segment::file_name(base, suffix))?;
         }
         Ok(())
     }
 
-    pub(super) fn remove_if_there(&self, name: &str) -> Result<(), FileError> {
+    pub(super) fn remove_if_exists(&self, name: &str) -> Result<(), FileError> {
         let path = self.dir.join(name);
         match self.shared.env.disk.remove_file(&path) {
             Ok(()) => Ok(()),

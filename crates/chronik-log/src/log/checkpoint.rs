@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use chronik_io::ExitCode;
-use chronik_io::fs::{File, OpenMode, open_patiently};
+use chronik_io::fs::{File, OpenMode, open_waiting_for_descriptor};
 use chronik_types::{Durability, Offset};
 use chronik_variants::BrokenVariant;
 use tokio::sync::oneshot;
@@ -24,7 +24,7 @@ use super::snapshots::{LargeSnapshot, SnapshotPlan};
 use super::{Gate, OWNER_FILE, PartitionLog, Shared, State, Written};
 use crate::epochs;
 use crate::error::{FileError, unless_out_of_space};
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers;
 
@@ -133,7 +133,7 @@ async fn sync_files(shared: &Shared, works: &[CheckpointWork]) {
             let opened = match disk.open(path, OpenMode::ReadWrite) {
                 Err(error) if chronik_io::is_too_many_open_files(&error) => {
                     sync_step(shared, works, std::mem::take(&mut step)).await;
-                    open_patiently(&**disk, path, OpenMode::ReadWrite).await
+                    open_waiting_for_descriptor(&**disk, path, OpenMode::ReadWrite).await
                 }
                 opened => opened,
             };
@@ -326,7 +326,7 @@ impl PartitionLog {
         for name in gaps.into_iter().chain([OWNER_FILE]) {
             let path = self.dir.join(name);
             // Recovery on a full disk may have been unable to create it.
-            let file = open_if_there(&*self.shared.env.disk, &path, OpenMode::ReadWrite)?;
+            let file = open_if_exists(&*self.shared.env.disk, &path, OpenMode::ReadWrite)?;
             files.extend(file.map(|file| (path, file, 0)));
         }
         Ok(())
@@ -394,7 +394,7 @@ impl PartitionLog {
         let bytes = state.epochs.encode().into_bytes();
         let written = unless_out_of_space(self.write_whole(&temporary, bytes))?;
         if written.is_none() {
-            self.remove_if_there(epochs::FILE_NAME)?;
+            self.remove_if_exists(epochs::FILE_NAME)?;
         }
         Ok(written)
     }
@@ -504,7 +504,7 @@ impl PartitionLog {
         file.set_len(0).map_err(failed)?;
         let len = bytes.len() as u64;
         if let Err(error) = file.write_at(&[Bytes::from(bytes)], 0) {
-            self.remove_if_there(name)?;
+            self.remove_if_exists(name)?;
             return Err(failed(error));
         }
         Ok((path, file, len))

@@ -33,9 +33,9 @@ use chronik_types::{Instant, Offset, Timestamp};
 
 use build::{Build, Input, Step};
 pub(super) use filter::shows_compaction;
-use filter::{Counted, Filter};
+use filter::{Filter, RecordCounts};
 pub(crate) use pace::Pace;
-use range::{Decision, Dirtiness, Facts, Limits, decide, groups, measure};
+use range::{ClosedSegment, Decision, Dirtiness, Limits, decide, groups, measure};
 pub use removal::{CleanupOffsets, ReplicaStanding};
 use removal::{Expiry, KeptMarkers, Removable, Removal};
 use rewrite::Rewrite;
@@ -51,7 +51,7 @@ use super::segment::{Segment, file_name};
 use super::{Gate, PartitionLog, State};
 use crate::batch::checksum;
 use crate::error::{FileError, ReadError};
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 use crate::producers::LastBatches;
 
 /// The file in a partition's directory that records where the log's clean part ends.
@@ -137,7 +137,7 @@ pub(super) struct Cleaning {
     /// The number of runs that have ended since the node started, whether or not they succeeded.
     pub(super) ended_runs: u64,
     /// When the last run ended.
-    pub(super) last_turn: Option<Instant>,
+    pub(super) last_run_ended: Option<Instant>,
     pub(super) uncleanable: Option<String>,
     pub(super) removal: Removal,
     /// Whether the log is being rebuilt (`old_log`).
@@ -146,7 +146,7 @@ pub(super) struct Cleaning {
 
 /// A pass as planned under the lock.
 struct Plan {
-    segments: Vec<Facts>,
+    segments: Vec<ClosedSegment>,
     /// When each segment was last written, in milliseconds. A rewritten segment inherits this time.
     begun: Vec<i64>,
     /// All segments, the active one included.
@@ -187,8 +187,8 @@ impl PartitionLog {
     }
 
     /// When the cleaner last finished a run on this log.
-    pub(crate) fn last_cleaner_turn(&self) -> Option<Instant> {
-        self.lock().cleaning.last_turn
+    pub(crate) fn last_cleaned_at(&self) -> Option<Instant> {
+        self.lock().cleaning.last_run_ended
     }
 
     /// Whether the log is in use and has the `compact` policy, which requires keys.
@@ -234,10 +234,10 @@ impl PartitionLog {
     fn request_snapshot_if_dirty(
         self: &Arc<Self>,
         state: &mut State,
-        segments: &[Facts],
+        segments: &[ClosedSegment],
         limits: &Limits,
     ) {
-        let settle = |segment: &Facts| Facts {
+        let settle = |segment: &ClosedSegment| ClosedSegment {
             settled: true,
             ..*segment
         };
@@ -268,15 +268,15 @@ impl PartitionLog {
             Err(CleanError::File(_)) if self.is_deleted() => Err(CleanError::Changed),
             result => result,
         };
-        self.judge(&result, generation);
+        self.record_outcome(&result, generation);
         result.map(Some)
     }
 
-    fn judge(&self, result: &Result<CompactionRun, CleanError>, generation: u64) {
+    fn record_outcome(&self, result: &Result<CompactionRun, CleanError>, generation: u64) {
         let mut state = self.lock();
         state.cleaning.running = None;
         state.cleaning.ended_runs += 1;
-        state.cleaning.last_turn = Some(self.shared.env.clock.now());
+        state.cleaning.last_run_ended = Some(self.shared.env.clock.now());
         match result {
             Ok(run) => state.cleaning.last_run = Some(*run),
             Err(CleanError::Changed) => {}
@@ -294,7 +294,7 @@ impl PartitionLog {
     }
 
     /// Records that the current run has `bytes` left to read.
-    fn has_to_read(&self, bytes: u64) {
+    fn set_remaining_bytes(&self, bytes: u64) {
         if let Some(running) = &mut self.lock().cleaning.running {
             running.total_bytes = running.read_bytes + bytes;
         }
@@ -398,11 +398,11 @@ impl PartitionLog {
             kept: None,
             kept_markers: KeptMarkers::default(),
             observed: Observed::default(),
-            counted: Counted::default(),
+            counted: RecordCounts::default(),
         };
         let (mut bytes_before, mut bytes_after) = (0, 0);
         let groups = groups(&plan.segments, upto, &plan.limits);
-        self.has_to_read(bytes_of(groups.iter().flatten()));
+        self.set_remaining_bytes(bytes_of(groups.iter().flatten()));
         for group in groups {
             bytes_before += bytes_of(&group);
             filter.counted.changed = false;
@@ -438,7 +438,7 @@ impl PartitionLog {
         };
         let all_bytes = plan.dirty.dirty_bytes + plan.dirty.clean_bytes;
         // The run reads the dirty part for its keys, and then all closed segments to rewrite them.
-        self.has_to_read(plan.dirty.dirty_bytes + all_bytes);
+        self.set_remaining_bytes(plan.dirty.dirty_bytes + all_bytes);
         let aborted = self.find_aborted(plan).await?;
         let secret = [rng.next_u64(), rng.next_u64()];
         let input = Input {
@@ -465,7 +465,7 @@ impl PartitionLog {
             build = back;
             match step? {
                 Step::More(bytes) => self.spend(pace, bytes, 0).await?,
-                Step::Rounds(rounds) => self.has_to_read((rounds + 1) * all_bytes),
+                Step::Rounds(rounds) => self.set_remaining_bytes((rounds + 1) * all_bytes),
                 Step::Done => return Ok(build),
             }
         }
@@ -486,7 +486,7 @@ impl PartitionLog {
     async fn rewrite(
         self: &Arc<Self>,
         plan: &Plan,
-        group: &[Facts],
+        group: &[ClosedSegment],
         mut filter: Filter,
         pace: &mut Pace,
     ) -> Result<(Filter, u64), CleanError> {
@@ -506,7 +506,7 @@ impl PartitionLog {
         };
         let before = filter.counted;
         let result = loop {
-            if let Err(error) = self.check_room() {
+            if let Err(error) = self.check_free_space() {
                 break Err(error);
             }
             let (back, filter_back, step) = blocking(move || {
@@ -553,7 +553,7 @@ impl PartitionLog {
 
     /// Fails if free disk space is below the reserve. The old segments are deleted only after the new one is complete,
     /// so a rewrite must not use up the space that other writes need.
-    pub(super) fn check_room(&self) -> Result<(), CleanError> {
+    pub(super) fn check_free_space(&self) -> Result<(), CleanError> {
         let least = self.shared.options.cleaner_free_bytes_min;
         let space = self.shared.env.disk.space(&self.dir);
         // A filesystem that does not report its free space is assumed to have enough.
@@ -598,7 +598,7 @@ impl PartitionLog {
 
     fn remove_cleaned(&self, base: Offset) -> Result<(), FileError> {
         for suffix in [".log.cleaned", ".index.cleaned", ".timeindex.cleaned"] {
-            self.remove_if_there(&file_name(base, suffix))?;
+            self.remove_if_exists(&file_name(base, suffix))?;
         }
         Ok(())
     }
@@ -642,7 +642,7 @@ impl PartitionLog {
             if state.gate == Gate::Deleted || !state.is_compacted_beyond(from) {
                 return Ok(());
             }
-            self.cut_cleaned(&mut state, from)?;
+            self.truncate_cleaner_offset(&mut state, from)?;
         }
         match self.shared.env.disk.sync_dir(&self.dir).await {
             Ok(()) => Ok(()),
@@ -651,12 +651,16 @@ impl PartitionLog {
     }
 
     /// Updates the compaction state after the log was truncated to `to`, or reset to start there.
-    pub(super) fn cut_cleaned(&self, state: &mut State, to: Offset) -> Result<(), FileError> {
+    pub(super) fn truncate_cleaner_offset(
+        &self,
+        state: &mut State,
+        to: Offset,
+    ) -> Result<(), FileError> {
         state.changes.lowest_cut =
             Some(state.changes.lowest_cut.map_or(to, |lowest| lowest.min(to)));
         state.cleaning.removal.on_cut();
         if to < state.cleaned {
-            self.remove_if_there(CLEANED_FILE)?;
+            self.remove_if_exists(CLEANED_FILE)?;
             state.directory.names_dirty = true;
             state.cleaned = to;
         }
@@ -674,7 +678,7 @@ impl PartitionLog {
     fn load_cleaner_offset(&self, state: &mut State, cut: Offset) -> Result<(), FileError> {
         let path = self.dir.join(CLEANED_FILE);
         let disk = &*self.shared.env.disk;
-        let Some(file) = open_if_there(disk, &path, OpenMode::Read)? else {
+        let Some(file) = open_if_exists(disk, &path, OpenMode::Read)? else {
             return Ok(());
         };
         let bytes = read_up_to(&*file, 0, 64).map_err(|e| FileError::new("read", &path, e))?;
@@ -685,7 +689,7 @@ impl PartitionLog {
         match cleaned {
             Some(cleaned) if cleaned <= cut => state.cleaned = cleaned,
             _ => {
-                self.remove_if_there(CLEANED_FILE)?;
+                self.remove_if_exists(CLEANED_FILE)?;
                 state.directory.names_dirty = true;
             }
         }
@@ -693,7 +697,7 @@ impl PartitionLog {
     }
 }
 
-fn bytes_of<'a>(segments: impl IntoIterator<Item = &'a Facts>) -> u64 {
+fn bytes_of<'a>(segments: impl IntoIterator<Item = &'a ClosedSegment>) -> u64 {
     segments.into_iter().map(|segment| segment.bytes).sum()
 }
 
@@ -718,10 +722,10 @@ impl State {
     }
 
     /// Summarizes the closed segments for planning a compaction.
-    fn facts(&self) -> Vec<Facts> {
+    fn facts(&self) -> Vec<ClosedSegment> {
         let pairs = self.segments.iter().zip(self.segments.iter().skip(1));
         pairs
-            .map(|(segment, next)| Facts {
+            .map(|(segment, next)| ClosedSegment {
                 base: segment.base,
                 next: next.base,
                 bytes: segment.size,

@@ -50,11 +50,11 @@ impl PartitionLog {
                 is_closed
                     || since(segment.written_at) >= ms.clamp(*QUIET_MS.start(), *QUIET_MS.end())
             };
-            let goes = next <= state.log_start
+            let is_evictable = next <= state.log_start
                 || keep.ms.is_some_and(|most| age > most && is_quiet(most))
                 || keep.bytes.is_some_and(|most| rest >= most && is_quiet(0))
                 || (is_short_of_space && (bytes < total / 4 || end == state.log_start));
-            if !goes {
+            if !is_evictable {
                 break;
             }
             (end, bytes) = (end.max(next), bytes + segment.size);
@@ -83,7 +83,8 @@ impl PartitionLog {
     pub fn roll_if_partly_evicted(self: &Arc<Self>, now: Timestamp) -> Result<(), LogError> {
         let mut state = self.lock();
         let (start, end) = (state.log_start, state.log_end);
-        let is_inside = (state.segments.back()).is_some_and(|it| it.base < start && start < end);
+        let is_inside =
+            (state.segments.back()).is_some_and(|active| active.base < start && start < end);
         if state.gate == Gate::Open && is_inside {
             self.roll(&mut state, end, now)?;
             self.list_dirty(&mut state);

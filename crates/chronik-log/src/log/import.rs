@@ -106,8 +106,8 @@ impl PartitionLog {
             if gap >= GAP_MAX || (gap > 0 && is_first) {
                 self.append_own(state, import, &empty_batch(0))?;
             }
-            let is_near = |(_, it): &&(usize, Header)| {
-                it.last_offset().get() - first.base_offset.get() < GAP_MAX
+            let is_near = |(_, header): &&(usize, Header)| {
+                header.last_offset().get() - first.base_offset.get() < GAP_MAX
             };
             let (run, later) = rest.split_at(rest.iter().take_while(is_near).count().max(1));
             let mut end = (state.log_end, *at);

@@ -32,13 +32,13 @@ use tokio::sync::oneshot;
 
 use super::checkpoint::{Scope, sync};
 use super::compact::Cleaning;
-use super::{Failed, Found, Gate, PartitionLog, Shared, State, dir_name_of};
+use super::{Failed, Gate, PartitionLog, RecoveryPlan, Shared, State, dir_name_of};
 use crate::batch::checksum;
 use crate::epochs::{self, LeaderEpochs};
 use crate::error::{FileError, LogError};
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 use crate::journal::record::{LogId, Record, RecoveryPoint, State as JournalState};
-use crate::journal::scan::Traced;
+use crate::journal::scan::JournaledPartition;
 use crate::shared::remover::WaitsForDirectory;
 use crate::shared::remover::move_directory;
 
@@ -288,12 +288,12 @@ impl PartitionLog {
     /// Recovers the directory as a start would, and continues with that state. Returns false if the node lacks a file
     /// descriptor for that.
     fn load(self: &Arc<Self>, journaled: JournalState) -> Result<bool, String> {
-        let mut traced = Traced::new(journaled.name.clone(), journaled.class);
+        let mut traced = JournaledPartition::new(journaled.name.clone(), journaled.class);
         traced.state = Some(journaled);
         let loaded = Self::recover(
             Arc::clone(&self.shared),
             self.key.clone(),
-            &Found::new(&traced),
+            &RecoveryPlan::new(&traced),
             &|_| unreachable!("a log without operations reads nothing from the journal"),
             &mut |_, _| Ok(()),
         );
@@ -313,7 +313,7 @@ impl PartitionLog {
         self.list_dirty(&mut state);
         state.check_invariants();
         // `log-end` has no meaning in the partition's own directory.
-        let _ = self.remove_if_there(FILE);
+        let _ = self.remove_if_exists(FILE);
         self.shared.cleaner.add_candidate(self.id(), self);
         Ok(true)
     }
@@ -335,7 +335,7 @@ impl PartitionLog {
 
     fn read_extent(&self) -> Result<Option<Extent>, FileError> {
         let path = self.old_dir().join(FILE);
-        let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
+        let Some(file) = open_if_exists(&*self.shared.env.disk, &path, OpenMode::Read)? else {
             return Ok(None);
         };
         let bytes = read_up_to(&*file, 0, 128).map_err(|e| FileError::new("read", &path, e))?;
@@ -378,7 +378,7 @@ impl State {
 /// its own, its journaled state is cleared. Also removes old logs whose deletion had begun.
 pub(crate) fn find_old_logs(
     shared: &Shared,
-    partitions: &mut BTreeMap<LogId, Traced>,
+    partitions: &mut BTreeMap<LogId, JournaledPartition>,
 ) -> Result<BTreeSet<LogId>, FileError> {
     let (disk, root) = (&*shared.env.disk, &shared.layout.root);
     let entries = disk.list(root);
@@ -407,7 +407,7 @@ pub(crate) fn find_old_logs(
         }
         found.insert(*id);
         if !exists(root.join(dir_name_of(&traced.name, id.partition)))? {
-            *traced = Traced::new(traced.name.clone(), traced.class);
+            *traced = JournaledPartition::new(traced.name.clone(), traced.class);
         }
     }
     // The remaining old logs become strays, so that a later replica of the partition does not mistake one for its own.

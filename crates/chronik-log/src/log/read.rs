@@ -119,26 +119,26 @@ impl Wanted {
 }
 
 /// Why there is nothing to return.
-enum Missed {
+enum ReadMiss {
     Failed(ReadError),
     /// The data is not in the page cache, and the read may not wait for the disk.
     NotResident,
 }
 
-impl From<ReadError> for Missed {
+impl From<ReadError> for ReadMiss {
     fn from(error: ReadError) -> Self {
         Self::Failed(error)
     }
 }
 
-impl From<FileError> for Missed {
+impl From<FileError> for ReadMiss {
     fn from(error: FileError) -> Self {
         Self::Failed(error.into())
     }
 }
 
 /// The batches, and the file position after them.
-type Found = (LogRead, u64);
+type SegmentRead = (LogRead, u64);
 
 impl PartitionLog {
     /// Reads whole batches from the one that holds `from` on: at most `bytes_max` bytes and only
@@ -184,8 +184,8 @@ impl PartitionLog {
         let _waiting = self.shared.env.waiting_for(chronik_io::WaitCause::DiskRead);
         match self.read_wanted(from, wanted) {
             Ok(read) => Ok(read),
-            Err(Missed::Failed(error)) => Err(error),
-            Err(Missed::NotResident) => {
+            Err(ReadMiss::Failed(error)) => Err(error),
+            Err(ReadMiss::NotResident) => {
                 unreachable!("a read that may wait never misses the page cache")
             }
         }
@@ -230,8 +230,8 @@ impl PartitionLog {
     fn read_if_resident(&self, from: Offset, wanted: Wanted) -> Result<Option<LogRead>, ReadError> {
         match self.read_wanted(from, wanted) {
             Ok(read) => Ok(Some(read)),
-            Err(Missed::Failed(error)) => Err(error),
-            Err(Missed::NotResident) => Ok(None),
+            Err(ReadMiss::Failed(error)) => Err(error),
+            Err(ReadMiss::NotResident) => Ok(None),
         }
     }
 
@@ -253,7 +253,7 @@ impl PartitionLog {
         Ok(indexed.or(next_base).unwrap_or(state.log_end))
     }
 
-    fn read_wanted(&self, mut from: Offset, wanted: Wanted) -> Result<LogRead, Missed> {
+    fn read_wanted(&self, mut from: Offset, wanted: Wanted) -> Result<LogRead, ReadMiss> {
         loop {
             let Some(segment) = self.find(from, wanted.upto)? else {
                 return Ok(LogRead::nothing(from));
@@ -336,7 +336,7 @@ impl PartitionLog {
         segment: ReadPosition,
         from: Offset,
         wanted: Wanted,
-    ) -> Result<Option<Found>, Missed> {
+    ) -> Result<Option<SegmentRead>, ReadMiss> {
         let Wanted {
             bytes_max, upto, ..
         } = wanted;
@@ -347,7 +347,7 @@ impl PartitionLog {
                 *position
             }
             Start::Behind(position) => *position,
-            Start::Indexed(_) if !wanted.may_wait => return Err(Missed::NotResident),
+            Start::Indexed(_) if !wanted.may_wait => return Err(ReadMiss::NotResident),
             Start::Indexed(index) => {
                 let relative = from.get() - segment.base.get();
                 let disk = &*self.shared.env.disk;
@@ -437,7 +437,7 @@ impl PartitionLog {
 }
 
 impl ReadPosition {
-    fn read(&self, position: u64, want: u64, may_wait: bool) -> Result<Bytes, Missed> {
+    fn read(&self, position: u64, want: u64, may_wait: bool) -> Result<Bytes, ReadMiss> {
         let want = want.min(self.size - position);
         let want = usize::try_from(want).unwrap_or(usize::MAX);
         let failed = |e| FileError::new("read", &self.path, e);
@@ -452,13 +452,13 @@ impl ReadPosition {
         {
             // The range is inside the file, so a short read means a missing page. Some kernels return 0 for that.
             Some(read) if read == want => Ok(bytes.into()),
-            Some(_) | None => Err(Missed::NotResident),
+            Some(_) | None => Err(ReadMiss::NotResident),
         }
     }
 
-    fn corrupt(&self, position: u64) -> Missed {
+    fn corrupt(&self, position: u64) -> ReadMiss {
         let path = self.path.clone();
-        Missed::Failed(ReadError::Corrupt { path, position })
+        ReadMiss::Failed(ReadError::Corrupt { path, position })
     }
 }
 

@@ -24,14 +24,14 @@ pub(super) use producers::{RebuiltProducers, Versions};
 
 use super::append::DirOwner;
 use super::expiry::Grace;
-use super::read::region::LENT_TAIL_BYTES_MIN;
+use super::read::region::REGION_TAIL_BYTES_MIN;
 use super::segment::{Segment, file_name};
 use super::{Gate, PartitionKey, PartitionLog, Shared, State};
 use crate::batch::{Batches, headers};
 use crate::config::LogConfig;
 use crate::error::{FileError, unless_out_of_space};
 use crate::journal::record::{Record, RecoveryPoint, State as JournalState};
-use crate::journal::scan::{JournalRange, Operation, Traced};
+use crate::journal::scan::{JournalRange, JournaledPartition, Operation};
 use crate::producers::Producers;
 
 /// A smaller segment has no index entry with the default `index.interval.bytes`.
@@ -120,7 +120,7 @@ pub(crate) struct Surviving {
 
 /// The state to which a log is recovered, according to the journal.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Found {
+pub(crate) struct RecoveryPlan {
     pub(crate) state: JournalState,
     /// The offset at which the files are truncated before the surviving appends are written.
     cut: Offset,
@@ -134,9 +134,9 @@ pub(crate) struct Found {
     salvaged_from: Option<Offset>,
 }
 
-impl Found {
+impl RecoveryPlan {
     /// Applies the journal's operations in order.
-    pub(crate) fn new(traced: &Traced) -> Self {
+    pub(crate) fn new(traced: &JournaledPartition) -> Self {
         let state = traced.state.clone().unwrap_or_else(|| JournalState {
             name: traced.name.clone(),
             class: traced.class,
@@ -263,7 +263,7 @@ impl PartitionLog {
     pub(crate) fn recover(
         shared: Arc<Shared>,
         key: PartitionKey,
-        found: &Found,
+        found: &RecoveryPlan,
         fetch: &dyn Fn(JournalRange) -> Result<Bytes, FileError>,
         keep: &mut dyn FnMut(u64, Record) -> Result<(), FileError>,
     ) -> Result<Self, Failed> {
@@ -421,7 +421,7 @@ impl PartitionLog {
     }
 
     /// Whether files of a `quorum-memory` log may hold more than the journal knows of.
-    fn keeps_tail(&self, found: &Found) -> Result<bool, FileError> {
+    fn keeps_tail(&self, found: &RecoveryPlan) -> Result<bool, FileError> {
         let point = found.state.recovery_point;
         let may = found.state.class == Durability::QuorumMemory
             && !found.empty
@@ -446,7 +446,7 @@ impl PartitionLog {
     fn cut_at_point(
         &self,
         mut segment: Segment,
-        found: &Found,
+        found: &RecoveryPlan,
         keeps_tail: bool,
     ) -> Result<Segment, Failed> {
         let shared = &*self.shared;
@@ -472,10 +472,10 @@ impl PartitionLog {
             segment.size = size;
         } else if size < segment.size {
             // The sockets of a killed process outlive it, and may still be sending these pages from a zero-copy read.
-            if segment.size - size >= LENT_TAIL_BYTES_MIN
+            if segment.size - size >= REGION_TAIL_BYTES_MIN
                 && segment.file_to_write(shared)?.is_resident(size, 1)
             {
-                segment.count_as_lent();
+                segment.assume_sent_zero_copy();
             }
             segment.cut(shared, size, point.offset)?;
         }
@@ -484,7 +484,11 @@ impl PartitionLog {
 
     /// Recovers the batches of a `quorum-memory` log, which are not in the journal. Scans all segments from the
     /// recovery point on, and truncates at the first bad batch, as Kafka does.
-    fn keep_unjournaled_tail(&self, state: &mut State, found: &Found) -> Result<(), FileError> {
+    fn keep_unjournaled_tail(
+        &self,
+        state: &mut State,
+        found: &RecoveryPlan,
+    ) -> Result<(), FileError> {
         let point = found.state.recovery_point;
         let first = state
             .segments
@@ -528,12 +532,12 @@ impl PartitionLog {
         let is_last = at + 1 == state.segments.len();
         let segment = &mut state.segments[at];
         let file = segment.file_to_write(shared)?;
-        let believed = segment.size;
+        let trusted_size = segment.size;
         let len = file
             .len()
             .map_err(|e| FileError::new("get the size of", &segment.path, e))?
-            .max(believed);
-        let (mut end, mut good) = (state.log_end, believed);
+            .max(trusted_size);
+        let (mut end, mut good) = (state.log_end, trusted_size);
         loop {
             let mut notes = Vec::new();
             segment.size = len;
@@ -562,14 +566,14 @@ impl PartitionLog {
         if good < len {
             segment.cut(shared, good, end)?;
         }
-        segment.dirty |= len > believed || len == 0;
+        segment.dirty |= len > trusted_size || len == 0;
         if !is_last {
             unless_out_of_space(segment.finish(shared))?;
         }
         // The file is closed, because a node may have more `quorum-memory` logs than file descriptors.
         segment.close_if_clean(shared);
         state.log_end = end;
-        state.checkpoints.since_index_sync += good - believed;
+        state.checkpoints.since_index_sync += good - trusted_size;
         Ok(good == len)
     }
 
@@ -587,7 +591,7 @@ impl PartitionLog {
             .last()
             .map(|last| (last.timestamp, segment.base.plus(i64::from(last.relative))));
         // The two indexes of an unsynced tail may have survived to different lengths.
-        let believed = if is_active {
+        let trusted_size = if is_active {
             segment.size.saturating_sub(shared.options.index_sync_bytes)
         } else {
             u64::MAX
@@ -608,7 +612,7 @@ impl PartitionLog {
             end = end.filter(|_| stopped == scan.size);
             Ok::<_, FileError>(greatest)
         };
-        let from = segment.seek(shared, |entry| u64::from(entry.position) <= believed)?;
+        let from = segment.seek(shared, |entry| u64::from(entry.position) <= trusted_size)?;
         let mut greatest = greatest_from(from, segment.max_timestamp)?;
         // The time index of a closed segment ends with the segment's greatest timestamp.
         let mut is_intact = is_active || greatest == segment.max_timestamp;

@@ -164,8 +164,8 @@ impl PartitionLog {
         let after_bytes = config
             .retention_bytes
             .map(|most| most.saturating_add(oldest.size).saturating_sub(total));
-        let goes = config.cleanup_delete && (due.is_some() || after_bytes.is_some());
-        goes.then(|| NextDeletion {
+        let is_deletable = config.cleanup_delete && (due.is_some() || after_bytes.is_some());
+        is_deletable.then(|| NextDeletion {
             upto: state
                 .segments
                 .get(1)
@@ -193,8 +193,8 @@ struct Expired {
 
 /// The timestamp of a segment's newest record, or the time of its last append if the records have no timestamps.
 pub(super) fn newest(segment: &Segment) -> i64 {
-    let told = segment.max_timestamp.filter(|max| max.0 >= 0);
-    told.map_or(segment.written_at, |max| max.0)
+    let max_timestamp = segment.max_timestamp.filter(|max| max.0 >= 0);
+    max_timestamp.map_or(segment.written_at, |max| max.0)
 }
 
 impl State {
@@ -216,8 +216,8 @@ impl State {
                 .retention_bytes
                 .is_some_and(|most| total.saturating_sub(segment.size) >= most);
             let below_start = end <= self.log_start;
-            let goes = below_start || (by_policy && (too_old || too_much));
-            if end > upto || !goes {
+            let is_deletable = below_start || (by_policy && (too_old || too_much));
+            if end > upto || !is_deletable {
                 break;
             }
             let Some(next) = next else {

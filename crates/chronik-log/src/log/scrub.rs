@@ -51,7 +51,7 @@ impl PartitionLog {
             .entries(disk)
             .and_then(|offsets| Ok((offsets, times.entries(disk)?)))
         {
-            Err(error) if error.is_of_device() => None,
+            Err(error) if error.is_device_failure() => None,
             entries => Some(entries?),
         };
         let is_unreadable = entries.is_none();

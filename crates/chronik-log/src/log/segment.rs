@@ -61,7 +61,7 @@ pub(super) struct Segment {
     /// The position up to which writeback was started.
     written_back: u64,
     /// The position up to which sockets may refer to the file's pages, because of zero-copy reads.
-    lent_upto: u64,
+    regions_end: u64,
     /// A flag shared with the segment's file regions. A truncation below `regions_end` sets it.
     is_invalidated: Option<Arc<AtomicBool>>,
 }
@@ -102,7 +102,7 @@ impl Segment {
             written_at: begun,
             since_index: 0,
             written_back: 0,
-            lent_upto: 0,
+            regions_end: 0,
             is_invalidated: None,
         }
     }
@@ -138,7 +138,7 @@ impl Segment {
             .map_err(|e| FileError::new("open", &self.path, e))?;
         file.track_appends();
         shared.descriptors.note_opened();
-        if shared.descriptors.are_scarce() {
+        if shared.descriptors.is_near_limit() {
             shared.housekeeper.wake();
         }
         self.file = Some(Arc::clone(&file));
@@ -147,7 +147,7 @@ impl Segment {
 
     /// The file for reading. It is kept open unless too many descriptors are in use.
     pub(super) fn file_to_read(&mut self, shared: &Shared) -> Result<Arc<dyn File>, FileError> {
-        if !shared.descriptors.are_many() || self.file.is_some() {
+        if !shared.descriptors.is_over_half_of_limit() || self.file.is_some() {
             match self.file_to_write(shared) {
                 Err(error) if is_immutable(&error.source) => {}
                 opened => return opened,
@@ -315,14 +315,14 @@ impl Segment {
     /// Registers a file region that ends at `upto`. The returned flag is set if a truncation removes bytes of any
     /// registered region.
     pub(super) fn register_region(&mut self, upto: u64) -> Arc<AtomicBool> {
-        self.lent_upto = self.lent_upto.max(upto);
+        self.regions_end = self.regions_end.max(upto);
         Arc::clone(self.is_invalidated.get_or_insert_default())
     }
 
     /// Assumes that the previous process sent the whole segment with zero-copy reads, so that sockets may still refer
     /// to its pages.
-    pub(super) fn count_as_lent(&mut self) {
-        self.lent_upto = self.size;
+    pub(super) fn assume_sent_zero_copy(&mut self) {
+        self.regions_end = self.size;
     }
 
     /// Truncates the file and everything derived from it to `size`. The caller must then update the greatest timestamp.
@@ -330,12 +330,12 @@ impl Segment {
         let file = self.file_to_write(shared)?;
         self.tail = Tail::default();
         // Regions hold only committed records, so only an unclean election or a recovery truncates into one.
-        let cut = if size < self.lent_upto {
-            self.lent_upto = size;
+        let cut = if size < self.regions_end {
+            self.regions_end = size;
             if let Some(is_invalidated) = self.is_invalidated.take() {
                 is_invalidated.store(true, Ordering::SeqCst);
             }
-            file.cut_sent(size)
+            file.truncate_preserving_sent(size)
         } else {
             file.set_len(size)
         };

@@ -21,8 +21,8 @@ pub(super) use large::LargeSnapshot;
 
 use super::checkpoint::Scope;
 use super::{Gate, PartitionLog, State, Written};
-use crate::error::{FileError, unless_out_of_space, unless_refused};
-use crate::index::open_if_there;
+use crate::error::{FileError, tolerate_failed_deletion, unless_out_of_space};
+use crate::index::open_if_exists;
 use crate::producers;
 
 /// The bytes that must be appended for each byte of a large snapshot. A higher value means fewer writes and a longer
@@ -207,7 +207,7 @@ impl PartitionLog {
         let end = state.log_end;
         let path = self.dir.join(producers::file_name(end));
         if state.snapshot_files.newest == Some(end)
-            && let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::ReadWrite)?
+            && let Some(file) = open_if_exists(&*self.shared.env.disk, &path, OpenMode::ReadWrite)?
         {
             // The existing file may already be synced, and rewriting it would make it unsynced again.
             return Ok((path, file, 0));
@@ -260,10 +260,10 @@ impl PartitionLog {
 
     fn remove_snapshot(&self, state: &State, taken_at: Offset) -> Result<(), FileError> {
         let name = producers::file_name(taken_at);
-        unless_refused(
+        tolerate_failed_deletion(
             match state.snapshot_size() > self.shared.options.delete_step_bytes {
                 true => self.delete_file_later(&name),
-                false => self.remove_if_there(&name),
+                false => self.remove_if_exists(&name),
             },
         )
     }
@@ -303,7 +303,7 @@ impl PartitionLog {
         let [snapshots] = self.list_offsets([".snapshot"])?;
         for taken_at in snapshots {
             if taken_at < below && (taken_at > from || from == Offset::ZERO) {
-                self.remove_if_there(&producers::file_name(taken_at))?;
+                self.remove_if_exists(&producers::file_name(taken_at))?;
             }
         }
         Ok(())

@@ -21,10 +21,10 @@ use crate::index::{Index, OffsetEntry, TimeEntry};
 /// The attribute bit that marks a batch's timestamps as `LogAppendTime`.
 const LOG_APPEND_TIME: i16 = 0x08;
 /// The most restarts of a search. The last attempt holds the lock throughout, so that it is sure to finish.
-const OVERTAKEN_MAX: u32 = 3;
+const RESTARTS_MAX: u32 = 3;
 
 /// A record: its offset, its timestamp, and the leader epoch it was written in.
-type Found = (Offset, Timestamp, LeaderEpoch);
+type FoundRecord = (Offset, Timestamp, LeaderEpoch);
 
 impl PartitionLog {
     /// The first record whose timestamp is `wanted` or later, among batches that end below `upto` (exclusive), with its
@@ -72,9 +72,9 @@ impl PartitionLog {
     /// Runs `lookup`, and repeats it until the log has not changed during the run.
     fn search<T>(
         &self,
-        look: impl Fn(&mut Search<'_>) -> Result<T, ReadError>,
+        lookup: impl Fn(&mut Search<'_>) -> Result<T, ReadError>,
     ) -> Result<T, ReadError> {
-        let mut overtaken = 0;
+        let mut restarts = 0;
         loop {
             let state = self.lock();
             if matches!(state.gate, Gate::Deleted | Gate::Offline) {
@@ -85,14 +85,14 @@ impl PartitionLog {
                 log: self,
                 log_start,
                 // The lock is released here, except on the last attempt.
-                held: (overtaken == OVERTAKEN_MAX).then_some(state),
+                held: (restarts == RESTARTS_MAX).then_some(state),
             };
-            let found = look(&mut search);
+            let found = lookup(&mut search);
             let now = search.state(|state| (state.generations(), state.log_start));
             if now == (generations, log_start) {
                 return found;
             }
-            overtaken += 1;
+            restarts += 1;
         }
     }
 }
@@ -107,16 +107,16 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn state<T>(&mut self, ask: impl FnOnce(&mut State) -> T) -> T {
+    fn state<T>(&mut self, read: impl FnOnce(&mut State) -> T) -> T {
         match &mut self.held {
-            Some(state) => ask(state),
-            None => ask(&mut self.log.lock()),
+            Some(state) => read(state),
+            None => read(&mut self.log.lock()),
         }
     }
 
     /// The first segment whose base offset is in `bases` and that `is_wanted` accepts. `is_wanted` receives the
     /// segment's greatest timestamp and the last offset of the batch that has it.
-    fn place(
+    fn segment_view(
         &mut self,
         bases: Range<Offset>,
         is_wanted: impl Fn((i64, Offset)) -> bool,
@@ -138,22 +138,26 @@ impl Search<'_> {
         })
     }
 
-    fn first_record(&mut self, wanted: i64, upto: Offset) -> Result<Option<Found>, ReadError> {
+    fn first_record(
+        &mut self,
+        wanted: i64,
+        upto: Offset,
+    ) -> Result<Option<FoundRecord>, ReadError> {
         let disk = &*self.log.shared.env.disk;
         let readable = self.log_start..upto;
         let mut from = Offset::ZERO;
-        while let Some(place) = self.place(from..upto, |max| max.0 >= wanted)? {
+        while let Some(segment_view) = self.segment_view(from..upto, |max| max.0 >= wanted)? {
             // A separate pool avoids a deadlock: the jobs that hold codec memory may need a worker that waits for this
             // log's lock.
             let codecs = match self.held {
                 Some(_) => self.log.shared.codecs.separate(),
                 None => self.log.shared.codecs.clone(),
             };
-            let found = place.first_record(disk, &codecs, wanted, &readable)?;
+            let found = segment_view.first_record(disk, &codecs, wanted, &readable)?;
             if found.is_some() {
                 return Ok(found);
             }
-            from = place.base.next();
+            from = segment_view.base.next();
         }
         Ok(None)
     }
@@ -169,9 +173,9 @@ impl Search<'_> {
         // If a segment's greatest timestamp is outside the readable range, such as beyond the high watermark, the
         // segment's other batches are searched.
         let mut from = Offset::ZERO;
-        while let Some(place) = self.place(from..upto, |max| Some(max) > greatest)? {
-            greatest = greatest.max(place.greatest(disk, &readable)?);
-            from = place.base.next();
+        while let Some(segment_view) = self.segment_view(from..upto, |max| Some(max) > greatest)? {
+            greatest = greatest.max(segment_view.greatest(disk, &readable)?);
+            from = segment_view.base.next();
         }
         Ok(greatest)
     }
@@ -212,7 +216,7 @@ impl SegmentView {
         codecs: &CodecPool,
         wanted: i64,
         readable: &Range<Offset>,
-    ) -> Result<Option<Found>, FileError> {
+    ) -> Result<Option<FoundRecord>, FileError> {
         let (_, position) = self.last_time(disk, |time| time.timestamp < wanted)?;
         let mut found = None;
         self.scan.batches(position, |_, header, batch| {
@@ -256,7 +260,7 @@ fn record_at_or_after(
     batch: &Bytes,
     wanted: i64,
     log_start: Offset,
-) -> Option<Found> {
+) -> Option<FoundRecord> {
     let is_wanted =
         |record: &RecordInfo| record.timestamp >= wanted && record.offset >= log_start.get();
     let found = codecs.run_blocking(read_demand(batch), |limits| {

@@ -147,7 +147,7 @@ impl PartitionLog {
             let entry = match found {
                 Ok(Some(entry)) => entry,
                 Ok(None) => break,
-                Err(error) if error.is_of_device() => {
+                Err(error) if error.is_device_failure() => {
                     self.request_scrub(verifier.base);
                     break;
                 }

@@ -45,7 +45,7 @@ pub(super) struct Observed {
     /// Bytes journaled since the last checkpoint began.
     pub(super) used: u64,
     /// Bytes that the journal can take before it needs a checkpoint.
-    pub(super) room: u64,
+    pub(super) free_space: u64,
 }
 
 /// What to do next.
@@ -125,7 +125,7 @@ impl BurstPolicy {
         let backlog = self.backlog.map(|backlog| backlog.min(observed.used));
         let is_resuming = is_paused || pressure(busy, observed) > 0.0;
         let is_caught_up = |backlog| is_resuming && backlog <= self.checkpoint_bytes / 2;
-        self.backlog = backlog.filter(|backlog| observed.room > 0 && !is_caught_up(*backlog));
+        self.backlog = backlog.filter(|backlog| observed.free_space > 0 && !is_caught_up(*backlog));
         self.is_sustained |= !is_paused && pressure(busy, observed) > 0.0;
         self.due = self.due.min(self.backlog.unwrap_or(0));
         let part = |parts: u64| self.checkpoint_bytes.div_ceil(parts);
@@ -155,7 +155,10 @@ impl BurstPolicy {
 
     fn take_sample(&mut self, observed: Observed) {
         let Observed {
-            now, load, room, ..
+            now,
+            load,
+            free_space,
+            ..
         } = observed;
         let (before, load_before) = std::mem::replace(&mut self.sample, (now, load));
         let bytes = load - load_before;
@@ -170,7 +173,7 @@ impl BurstPolicy {
             });
             let ongoing = ongoing.filter(|_| !is_new);
             self.is_sustained &= !is_new;
-            if is_new && room >= self.large_bytes {
+            if is_new && free_space >= self.large_bytes {
                 self.backlog.get_or_insert(0);
             }
             self.busy = Some(Busy {
@@ -186,7 +189,7 @@ impl BurstPolicy {
         if let Some((backlog, busy)) = self.backlog.as_mut().zip(self.busy) {
             *backlog += bytes;
             // At this pace, the backlog is written back by the time the journal's space runs out.
-            let pace = PACE_MIN.max(1.0 + *backlog as f64 / room.max(1) as f64);
+            let pace = PACE_MIN.max(1.0 + *backlog as f64 / free_space.max(1) as f64);
             let due = bytes as f64 * pace * pressure(busy, observed);
             self.due = self.due.saturating_add(due as u64);
         }
@@ -196,7 +199,7 @@ impl BurstPolicy {
 /// How far writeback has resumed, from 0 to 1.
 fn pressure(busy: Busy, observed: Observed) -> f64 {
     let ramp = |value: f64, (from, to): (f64, f64)| ((value - from) / (to - from)).clamp(0.0, 1.0);
-    let share = observed.used as f64 / (observed.used + observed.room).max(1) as f64;
+    let share = observed.used as f64 / (observed.used + observed.free_space).max(1) as f64;
     let age = observed.now.since(busy.since).as_secs_f64();
     ramp(share, RESUME_AT_SHARE).max(ramp(age, RESUME_AT_AGE))
 }
@@ -218,7 +221,7 @@ mod tests {
     }
 
     impl Model {
-        fn new(room_mib: u64) -> Self {
+        fn new(free_mib: u64) -> Self {
             let now = Instant::from_nanos(0);
             Self {
                 policy: BurstPolicy::new(&LogManagerOptions::default(), now),
@@ -226,7 +229,7 @@ mod tests {
                     now,
                     load: 0,
                     used: 0,
-                    room: room_mib * MIB,
+                    free_space: free_mib * MIB,
                 },
                 written: Vec::new(),
                 growth_steps: 0,
@@ -240,7 +243,8 @@ mod tests {
                 let (bytes, observed) = (mib_per_second * MIB / 100, &mut self.observed);
                 observed.now = observed.now + TICK;
                 (observed.load, observed.used) = (observed.load + bytes, observed.used + bytes);
-                observed.room = (observed.room.checked_sub(bytes)).expect("the journal is full");
+                observed.free_space =
+                    (observed.free_space.checked_sub(bytes)).expect("the journal is full");
                 match self.policy.step(*observed) {
                     Step::WriteBack(bytes) => {
                         self.policy.note_written_back(bytes);
@@ -250,7 +254,7 @@ mod tests {
                     Step::Wait(_) => self.written.push(0),
                 }
                 if !self.policy.is_deferring() && observed.used >= 64 * MIB {
-                    observed.room += std::mem::take(&mut observed.used);
+                    observed.free_space += std::mem::take(&mut observed.used);
                 }
             }
             self.written[first..].iter().sum::<u64>() / MIB
@@ -269,16 +273,19 @@ mod tests {
     }
 
     #[test]
-    fn a_sustained_load_resumes_writeback_gradually_before_the_room_ends_and_stays_steady() {
-        for (rate, room) in [(20, 1920), (100, 1920), (400, 1920), (400, 384)] {
-            let mut model = Model::new(room);
+    fn a_sustained_load_resumes_writeback_gradually_before_the_journal_fills_and_stays_steady() {
+        for (rate, free_space) in [(20, 1920), (100, 1920), (400, 1920), (400, 384)] {
+            let mut model = Model::new(free_space);
             model.run(rate, 30_000);
             assert!(!model.policy.is_deferring(), "{rate} MiB/s");
-            let mut per_100_ms = model.written.chunks(10).map(|it| it.iter().sum::<u64>());
+            let mut per_100_ms = model
+                .written
+                .chunks(10)
+                .map(|ticks| ticks.iter().sum::<u64>());
             let first = per_100_ms.find(|bytes| *bytes > 0).unwrap();
             assert!(first < rate * MIB / 10 * 3, "{rate} MiB/s: {first}");
             model.run(0, 500);
-            assert_eq!(model.run(rate, 2000), 0, "a stall is no end of the load");
+            assert_eq!(model.run(rate, 2000), 0, "a stall does not end the load");
             assert!(!model.policy.is_deferring());
         }
     }
@@ -295,8 +302,8 @@ mod tests {
 
     #[test]
     fn a_light_load_or_a_small_journal_defers_nothing() {
-        for (rate, room) in [(5, 1920), (200, 128)] {
-            let mut model = Model::new(room);
+        for (rate, free_space) in [(5, 1920), (200, 128)] {
+            let mut model = Model::new(free_space);
             for _ in 0..100 {
                 model.run(rate, 100);
                 assert!(!model.policy.is_deferring(), "{rate} MiB/s");

@@ -24,7 +24,7 @@ pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
             now: shared.env.clock.now(),
             load: shared.bursts.load(),
             used: shared.housekeeper.since_checkpoint(),
-            room: shared.journal.files.room_bytes(),
+            free_space: shared.journal.files.available_bytes(),
         });
         publish(&shared, &policy);
         match step {

@@ -116,10 +116,10 @@ impl Bypass {
         let waiting = Waiting {
             logs: self.logs.len() as u64,
             bytes,
-            since: before.map_or(now, |it| it.since),
+            since: before.map_or(now, |previous| previous.since),
             last: before
-                .filter(|it| it.bytes == bytes)
-                .map_or(now, |it| it.last),
+                .filter(|previous| previous.bytes == bytes)
+                .map_or(now, |previous| previous.last),
             is_blocked,
         };
         self.waiting = chooser.delay_sync(now, waiting).map(|due| (waiting, due));

@@ -13,7 +13,7 @@ use chronik_types::{BrokerEpoch, Offset};
 
 use super::callbacks::Callbacks;
 use crate::error::FileError;
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 use crate::log::{PartitionLog, Shared};
 
 /// The clean shutdown marker. If it exists, Kafka skips its recovery.
@@ -88,7 +88,7 @@ pub(super) async fn write(
 /// Reads the broker epoch from the clean shutdown marker.
 pub(super) fn closed_with_broker_epoch(shared: &Shared) -> Result<Option<BrokerEpoch>, FileError> {
     let path = shared.layout.root.join(CLEAN_SHUTDOWN);
-    let Some(file) = open_if_there(&*shared.env.disk, &path, OpenMode::Read)? else {
+    let Some(file) = open_if_exists(&*shared.env.disk, &path, OpenMode::Read)? else {
         return Ok(None);
     };
     let bytes =

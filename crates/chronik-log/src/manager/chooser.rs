@@ -39,11 +39,11 @@ const PAUSES_S: [u64; 4] = [1, 4, 16, 64];
 /// length is a pause or a stall.
 const FORGET: Duration = Duration::from_secs(3);
 /// The journal is measured again after this long, since other work may have slowed it.
-const STAY_MAX: Duration = Duration::from_secs(600);
+const SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(600);
 /// In a burst, the journal has made only the first of each byte's two writes, so only this percentage of its bytes
 /// counts. Because that is an estimate, the journal is measured again sooner.
 const BURST_PERCENT: u64 = 60;
-const BURST_STAY_MAX: Duration = Duration::from_secs(30);
+const BURST_SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(30);
 /// With `CommitPath::Segments`, a sync waits for more appends for at most `PATIENCE` in total, and at most `QUIET` for
 /// the next one. It waits because each sync costs several writes per file, and a cloud volume allows only a few
 /// thousand writes a second.
@@ -55,7 +55,7 @@ pub(super) const PATIENCE_WITH_CHECKPOINT: Duration = Duration::from_secs(1);
 
 /// How appends become durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Way {
+pub(super) enum CommitPath {
     Journal,
     Segments,
 }
@@ -63,7 +63,7 @@ pub(super) enum Way {
 /// A commit that has ended.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Commit {
-    pub(super) way: Way,
+    pub(super) commit_path: CommitPath,
     pub(super) began: Instant,
     pub(super) bytes: u64,
     /// The bytes of the logs that contributed at least [`Chooser::bytes_min`].
@@ -118,7 +118,7 @@ impl Rate {
 
 /// A phase in which `CommitPath::Segments` is chosen.
 #[derive(Clone, Copy, Debug)]
-struct Stay {
+struct SegmentsPhase {
     until: Instant,
     periods: usize,
     rate: Rate,
@@ -131,7 +131,7 @@ struct Load {
     journal: Rate,
     failed_trials: usize,
     next_trial: Instant,
-    stay: Option<Stay>,
+    segments_phase: Option<SegmentsPhase>,
 }
 
 /// The choice between the journal and syncs of segments.
@@ -163,25 +163,27 @@ impl Chooser {
         self.is_burst = is_burst;
     }
 
-    fn way(&self) -> Way {
-        match self.load.and_then(|load| load.stay) {
-            Some(_) => Way::Segments,
-            None => Way::Journal,
+    fn commit_path(&self) -> CommitPath {
+        match self.load.and_then(|load| load.segments_phase) {
+            Some(_) => CommitPath::Segments,
+            None => CommitPath::Journal,
         }
     }
 
     /// The current number of pending bytes from which a log's appends bypass the journal.
     pub(super) fn bypass_bytes(&self) -> Option<u64> {
-        match self.way() {
-            Way::Journal if self.is_burst => None,
-            Way::Journal => self.bypass_bytes,
-            Way::Segments => self.bytes_min(),
+        match self.commit_path() {
+            CommitPath::Journal if self.is_burst => None,
+            CommitPath::Journal => self.bypass_bytes,
+            CommitPath::Segments => self.bytes_min(),
         }
     }
 
     /// If a sync of segments should wait, returns the time at which to check again.
     pub(super) fn delay_sync(&self, now: Instant, parked: Waiting) -> Option<Instant> {
-        let bytes = self.bypass_bytes.filter(|_| self.way() == Way::Segments)?;
+        let bytes = self
+            .bypass_bytes
+            .filter(|_| self.commit_path() == CommitPath::Segments)?;
         let due = match parked.is_blocked {
             true => (parked.since + PATIENCE_WITH_CHECKPOINT).min(now + QUIET),
             false if parked.bytes >= parked.logs.saturating_mul(bytes / 4) => now,
@@ -196,18 +198,18 @@ impl Chooser {
     }
 
     pub(super) fn on_committed(&mut self, now: Instant, commit: Commit) {
-        let percent = if self.is_burst && commit.way == Way::Journal {
+        let percent = if self.is_burst && commit.commit_path == CommitPath::Journal {
             BURST_PERCENT
         } else {
             100
         };
-        let is_chosen = commit.way == self.way();
+        let is_chosen = commit.commit_path == self.commit_path();
         let last_end = self.last_end.replace(now);
         let period = &mut self.period;
         let Some(began) = period.began else {
             // This commit is not measured, because the first commit of segments also writes what the journal's commits
             // have left in the page cache.
-            let is_overdue = self.load.is_some_and(|it| now >= it.last_seen + FORGET);
+            let is_overdue = self.load.is_some_and(|load| now >= load.last_seen + FORGET);
             period.began = (is_chosen || is_overdue).then_some(now);
             return;
         };
@@ -222,23 +224,23 @@ impl Chooser {
         let time = now.since(began);
         let is_measured = period.commits >= PERIOD_COMMITS_MIN || time >= FORGET;
         if time >= PERIOD && is_measured {
-            let (period, way) = (std::mem::take(period), self.way());
-            self.choose_way(now, period, time);
-            self.period.began = (way == self.way()).then_some(now);
+            let (period, commit_path) = (std::mem::take(period), self.commit_path());
+            self.choose_path(now, period, time);
+            self.period.began = (commit_path == self.commit_path()).then_some(now);
         }
     }
 
     /// Chooses the path after a period. The device counts as saturated if the average pending bytes would let one log
     /// bypass the journal.
-    fn choose_way(&mut self, now: Instant, period: Period, time: Duration) {
+    fn choose_path(&mut self, now: Instant, period: Period, time: Duration) {
         let is_full = |bytes: u64| period.waiting >= bytes as f64 * time.as_secs_f64();
         let is_saturated = time < FORGET
-            && !(period.has_gap && self.way() == Way::Journal)
+            && !(period.has_gap && self.commit_path() == CommitPath::Journal)
             && self.bypass_bytes.is_some_and(is_full)
             && period.large_bytes >= period.bytes / 2;
         self.load
             .take_if(|load| !is_saturated && now >= load.last_seen + FORGET);
-        if !is_saturated && self.way() == Way::Journal {
+        if !is_saturated && self.commit_path() == CommitPath::Journal {
             return;
         }
         let load = self.load.get_or_insert_with(|| Load {
@@ -246,36 +248,39 @@ impl Chooser {
             journal: Rate::default(),
             failed_trials: 0,
             next_trial: now,
-            stay: None,
+            segments_phase: None,
         });
         if is_saturated {
             load.last_seen = now;
         }
-        let Some(stay) = &mut load.stay else {
+        let Some(segments_phase) = &mut load.segments_phase else {
             load.journal.add(period.bytes, time);
-            load.stay = (now >= load.next_trial).then_some(Stay {
+            load.segments_phase = (now >= load.next_trial).then_some(SegmentsPhase {
                 until: now
                     + if self.is_burst {
-                        BURST_STAY_MAX
+                        BURST_SEGMENTS_PHASE_MAX
                     } else {
-                        STAY_MAX
+                        SEGMENTS_PHASE_MAX
                     },
                 periods: 0,
                 rate: Rate::default(),
             });
             return;
         };
-        stay.rate.add(period.bytes, time);
-        let trial = TRIAL.get(stay.periods).copied();
-        stay.periods += 1;
-        let pays = is_saturated && stay.rate.reaches(trial.unwrap_or(1.0), load.journal);
-        if pays && now < stay.until {
+        segments_phase.rate.add(period.bytes, time);
+        let trial = TRIAL.get(segments_phase.periods).copied();
+        segments_phase.periods += 1;
+        let is_faster = is_saturated
+            && segments_phase
+                .rate
+                .reaches(trial.unwrap_or(1.0), load.journal);
+        if is_faster && now < segments_phase.until {
             return;
         }
-        if pays {
+        if is_faster {
             load.journal = Rate::default();
         }
-        (load.stay, load.next_trial) = (None, now);
+        (load.segments_phase, load.next_trial) = (None, now);
         if trial.is_some() {
             let pause = PAUSES_S[load.failed_trials.min(PAUSES_S.len() - 1)];
             load.next_trial = now + Duration::from_secs(pause);
@@ -316,29 +321,33 @@ mod tests {
             Self(Chooser::new(Some(BYPASS)), Instant::from_nanos(0))
         }
 
-        fn commit(&mut self, device: Device, time: Duration) -> Way {
-            let (way, began) = (self.0.way(), self.1);
+        fn commit(&mut self, device: Device, time: Duration) -> CommitPath {
+            let (commit_path, began) = (self.0.commit_path(), self.1);
             let bytes = 25_000
-                * match way {
-                    Way::Journal => device.journal,
-                    Way::Segments => device.segments,
+                * match commit_path {
+                    CommitPath::Journal => device.journal,
+                    CommitPath::Segments => device.segments,
                 };
             self.1 = began + time;
             let commit = Commit {
-                way,
+                commit_path,
                 began,
                 bytes,
                 large_bytes: if device.has_large_logs { bytes } else { 0 },
                 pending_bytes: device.pending_bytes,
             };
             self.0.on_committed(self.1, commit);
-            way
+            commit_path
         }
 
         /// The percentage of the time in which segments were chosen.
         fn run(&mut self, device: Device, seconds: usize) -> usize {
-            let ways = (0..seconds * 40).map(|_| self.commit(device, COMMIT));
-            ways.filter(|way| *way == Way::Segments).count() * 100 / (seconds * 40)
+            let paths = (0..seconds * 40).map(|_| self.commit(device, COMMIT));
+            paths
+                .filter(|commit_path| *commit_path == CommitPath::Segments)
+                .count()
+                * 100
+                / (seconds * 40)
         }
     }
 
@@ -361,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slower_way_is_tried_rarely_and_briefly() {
+    fn a_slower_path_is_tried_rarely_and_briefly() {
         for segments in [18, 62] {
             let (mut model, device) = (Model::new(), Device { segments, ..CAPPED });
             assert!(model.run(device, 30) <= 8);
@@ -392,7 +401,7 @@ mod tests {
         for commits in 0..10 {
             (0..commits).for_each(|_| _ = model.commit(light, COMMIT));
             model.commit(CAPPED, Duration::from_secs(10));
-            assert_eq!(model.0.way(), Way::Journal);
+            assert_eq!(model.0.commit_path(), CommitPath::Journal);
         }
     }
 

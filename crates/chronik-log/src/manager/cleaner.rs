@@ -87,15 +87,15 @@ async fn round(
 
 /// The logs that are ready for compaction, and those that must wait.
 #[derive(Default)]
-struct Found {
+struct Candidates {
     /// The logs to compact, least recently compacted first. Among those not compacted yet, the dirtiest comes first.
     dirty: Vec<Arc<PartitionLog>>,
     waiting: Vec<Arc<PartitionLog>>,
     wants_checkpoint: bool,
 }
 
-fn consider(shared: &Shared, callbacks: &Callbacks) -> Found {
-    let mut found = Found::default();
+fn consider(shared: &Shared, callbacks: &Callbacks) -> Candidates {
+    let mut found = Candidates::default();
     let mut dirty = Vec::new();
     for log in shared.cleaner.take_candidates() {
         let Some(stable) = callbacks.cleanable_end(&log) else {
@@ -112,7 +112,7 @@ fn consider(shared: &Shared, callbacks: &Callbacks) -> Found {
         }
     }
     dirty.sort_by_cached_key(|(millionths, log)| {
-        (log.last_cleaner_turn(), std::cmp::Reverse(*millionths))
+        (log.last_cleaned_at(), std::cmp::Reverse(*millionths))
     });
     found.dirty = dirty.into_iter().map(|(_, log)| log).collect();
     found

@@ -21,7 +21,7 @@ use crate::log::{PartitionLog, Scope, Shared, sync};
 use crate::shared::backoff::Backoff;
 
 /// The delay before work that failed on a full disk is retried.
-const PUT_OFF: Duration = Duration::from_secs(5);
+const FULL_DISK_RETRY: Duration = Duration::from_secs(5);
 
 /// How often a paced checkpoint checks its schedule.
 const PACE_TICK: Duration = Duration::from_millis(10);
@@ -50,7 +50,7 @@ pub(super) async fn run(
     loop {
         let again = async {
             if shared.housekeeper.is_put_off() {
-                tokio::time::sleep(PUT_OFF).await;
+                tokio::time::sleep(FULL_DISK_RETRY).await;
             } else {
                 std::future::pending().await
             }
@@ -99,7 +99,7 @@ async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(
     } else if due || is_requested {
         paced_checkpoint(shared).await?;
     }
-    if shared.descriptors.are_scarce() {
+    if shared.descriptors.is_near_limit() {
         close_files(shared, logs).await?;
     }
     shared.descriptors.end_wait();
@@ -130,7 +130,7 @@ async fn close_files(shared: &Arc<Shared>, logs: &Mutex<Logs>) -> Result<(), Fil
         log.close_clean_files();
     }
     for scope in [Scope::Journaled, Scope::Everything] {
-        if shared.descriptors.are_many() {
+        if shared.descriptors.is_over_half_of_limit() {
             checkpoint(shared, scope).await?;
         }
     }
@@ -224,8 +224,8 @@ async fn paced_checkpoint(shared: &Arc<Shared>) -> Result<(), FileError> {
 fn is_awaited(shared: &Shared) -> bool {
     let files = &shared.journal.files;
     files.is_writer_blocked()
-        || files.is_short_of_room()
-        || shared.descriptors.are_scarce()
+        || files.is_low_on_space()
+        || shared.descriptors.is_near_limit()
         || shared.housekeeper.is_urgent()
         || shared.is_closing.load(Ordering::Relaxed)
 }
@@ -235,7 +235,7 @@ async fn begin_checkpoint(shared: &Shared) -> Result<u64, FileError> {
     shared.housekeeper.start_checkpoint_count();
     // The journal switches files, so that recovery need not read the operations that this checkpoint covers. Without a
     // free file, the journal stays in its current file until the next checkpoint.
-    let _ = shared.journal.queue.ask_for_next_file().await;
+    let _ = shared.journal.queue.request_next_file().await;
     // The file being written now is the oldest a concurrent append can go into.
     let needed_from = shared.journal.files.current_sequence();
     if BrokenVariant::JournalRecycledEarly.is_active() {
@@ -332,7 +332,7 @@ async fn checkpoint_some(
             shared.housekeeper.wake();
         }
         waits.extend(wait);
-        if shared.descriptors.are_many() {
+        if shared.descriptors.is_over_half_of_limit() {
             log.close_clean_files();
         }
     }

@@ -20,13 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chronik_io::fs::{File, OpenMode, open_patiently};
+use chronik_io::fs::{File, OpenMode, open_waiting_for_descriptor};
 use chronik_io::{ExitCode, WaitCause};
 use chronik_types::{Instant, Offset, TopicName};
 
 use super::bypass::{Bypass, bytes_of, large_bytes};
 use super::callbacks::Callbacks;
-use super::chooser::{Chooser, Commit, ENOUGH_BYTES, Way};
+use super::chooser::{Chooser, Commit, CommitPath, ENOUGH_BYTES};
 use crate::error::FileError;
 use crate::journal::file::{FRAMES_AT, FileHeader};
 use crate::journal::frame::{FRAME_ALIGN, frame_bytes};
@@ -327,12 +327,12 @@ impl Writer {
         };
         let mut fit = self.fit_below(reserve);
         let mut bytes = 0;
-        let has_room = |entry: &&Entry| {
+        let fits = |entry: &&Entry| {
             let is_open = bytes < COMMIT_BYTES;
             bytes += entry.record.encoded_bytes_max();
             is_open && fit.add(&entry.record)
         };
-        let count = self.held.iter().take_while(has_room).count();
+        let count = self.held.iter().take_while(fits).count();
         self.held.drain(..count).collect()
     }
 
@@ -366,7 +366,7 @@ impl Writer {
             frames.add(entry.log.id(), entry.operation, &entry.record);
         }
         self.write(frames, 0).await?;
-        self.measure(Way::Journal, Some(began), &entries);
+        self.measure(CommitPath::Journal, Some(began), &entries);
         drop(reserved);
         self.complete(entries)?;
         let bypassed = self.bypass.take_durable();
@@ -376,7 +376,7 @@ impl Writer {
         let counter = &self.shared.stats.bypassed_bytes;
         counter.fetch_add(bytes_of(&bypassed), Ordering::Relaxed);
         let began = self.bypass.take_began();
-        self.measure(Way::Segments, began, &bypassed);
+        self.measure(CommitPath::Segments, began, &bypassed);
         self.complete(bypassed)
     }
 
@@ -393,7 +393,7 @@ impl Writer {
         };
         let mut reserved = Vec::new();
         for _ in 0..wanted {
-            let opened = open_patiently(
+            let opened = open_waiting_for_descriptor(
                 &*self.shared.env.disk,
                 &self.position.file.path,
                 OpenMode::Read,
@@ -404,11 +404,11 @@ impl Writer {
     }
 
     /// Reports a finished commit to the chooser.
-    fn measure(&mut self, way: Way, began: Option<Instant>, entries: &[Entry]) {
+    fn measure(&mut self, commit_path: CommitPath, began: Option<Instant>, entries: &[Entry]) {
         let (now, bytes) = (self.shared.env.clock.now(), bytes_of(entries));
         let bytes_min = self.chooser.bytes_min().filter(|min| bytes >= *min);
         let commit = Commit {
-            way,
+            commit_path,
             began: began.unwrap_or(now),
             bytes,
             pending_bytes: self.shared.journal.queue.pending_bytes(),
@@ -576,7 +576,7 @@ impl Writer {
         frames.close_frame(false);
         let next_sequence = frames.next_sequence();
         let started = self.shared.env.clock.now();
-        self.shared.stats.begin_window(started);
+        self.shared.stats.begin_commit(started);
         let bytes = frames.bytes;
         let file = &self.position.file;
         // Recovery would not find a frame that is unaligned or lies beyond the preallocated bytes.
@@ -608,7 +608,7 @@ impl Writer {
         }
         self.needs_cover = true;
         let took = self.shared.env.clock.now().since(started);
-        self.shared.stats.window(bytes, frames.records, took);
+        self.shared.stats.end_commit(bytes, frames.records, took);
         self.shared.housekeeper.note_journaled(bytes);
         let begins = self
             .shared

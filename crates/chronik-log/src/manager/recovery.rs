@@ -31,9 +31,9 @@ use crate::journal::mark::JournalMark;
 use crate::journal::packing::{Frames, Position};
 use crate::journal::record::{LogId, Record, State};
 use crate::journal::scan::end::synced_sequence;
-use crate::journal::scan::{Scanned, Traced};
+use crate::journal::scan::{JournaledPartition, Scanned};
 use crate::log::{
-    Failed, Found, Loss, PartitionKey, PartitionLog, Shared, dir_name_of, find_old_logs,
+    Failed, Loss, PartitionKey, PartitionLog, RecoveryPlan, Shared, dir_name_of, find_old_logs,
     finish_swaps, is_partition_dir,
 };
 use crate::manager::checkpoint_files::{CLEAN_SHUTDOWN, closed_with_broker_epoch};
@@ -173,13 +173,13 @@ struct Replayed {
     logs: Vec<Arc<PartitionLog>>,
     deleting: BTreeMap<String, (LogId, TopicName)>,
     report: RecoveryReport,
-    fresh: Fresh,
+    fresh: FreshFile,
     header: FileHeader,
-    old: Old,
+    old: OldFiles,
 }
 
 /// The journal's files before this start.
-struct Old {
+struct OldFiles {
     live: Vec<JournalFile>,
     dead: Vec<JournalFile>,
     /// The files that a salvage could not use.
@@ -258,7 +258,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         salvaged,
         ignores_case,
     };
-    let old = Old {
+    let old = OldFiles {
         lost: lost_files,
         live: scanned.live.into_iter().map(|live| live.1).collect(),
         dead: scanned.dead,
@@ -327,7 +327,7 @@ fn read_journal(shared: &Shared, progress: &Progress) -> Result<Journal, OpenErr
 }
 
 /// A log, the operations to redo, and the damage that keeps it offline.
-type PlannedLog = (LogId, Found, Option<Loss>);
+type PlannedLog = (LogId, RecoveryPlan, Option<Loss>);
 
 fn plan_logs(
     scanned: &Scanned,
@@ -343,7 +343,7 @@ fn plan_logs(
                 .or_else(|| loss_of(traced, scanned.hole.is_some()));
             (
                 *id,
-                Found::new(traced),
+                RecoveryPlan::new(traced),
                 loss.or_else(|| is_untrusted.then_some(Loss::Unproven)),
             )
         })
@@ -360,7 +360,7 @@ fn prepare_fresh_file(
     found: &[PlannedLog],
     slot: u32,
     sequence: u64,
-) -> Result<Fresh, OpenError> {
+) -> Result<FreshFile, OpenError> {
     let (disk, dir) = (&*shared.env.disk, shared.layout.journal());
     let redone_bytes: u64 = found.iter().map(|(_, found, _)| found.size().0).sum();
     let is_copied = !shared.options.salvages && redone_bytes / 2 <= shared.options.checkpoint_bytes;
@@ -384,7 +384,7 @@ fn prepare_fresh_file(
         at: FRAMES_AT,
         frame_sequence: scanned.next_frame,
     };
-    Ok(Fresh::new(shared, position, keeps_operations))
+    Ok(FreshFile::new(shared, position, keeps_operations))
 }
 
 struct RecoveredLogs {
@@ -401,7 +401,7 @@ fn recover_logs(
     progress: &Progress,
     scanned: &Scanned,
     found: &[PlannedLog],
-    fresh: &Mutex<Fresh>,
+    fresh: &Mutex<FreshFile>,
 ) -> Result<RecoveredLogs, FileError> {
     let threads = shared.options.recovery_threads;
     let salvaged = Mutex::new(BTreeMap::new());
@@ -526,9 +526,9 @@ fn files_of(
 fn recover_log(
     shared: &Arc<Shared>,
     key: &PartitionKey,
-    found: &Found,
+    found: &RecoveryPlan,
     scanned: &Scanned,
-    fresh: &Mutex<Fresh>,
+    fresh: &Mutex<FreshFile>,
     id: LogId,
 ) -> Result<PartitionLog, Failed> {
     PartitionLog::recover(
@@ -547,7 +547,7 @@ fn recover_log(
 }
 
 /// Why a log cannot be trusted, as far as the journal alone shows.
-fn loss_of(traced: &Traced, hole: bool) -> Option<Loss> {
+fn loss_of(traced: &JournaledPartition, hole: bool) -> Option<Loss> {
     if traced.state.as_ref().is_some_and(|state| state.offline) {
         return Some(Loss::Before);
     }
@@ -580,7 +580,7 @@ fn new_file_bytes(shared: &Shared, found: &[PlannedLog], deleted: usize, is_copi
 }
 
 /// The new journal file while it is being filled.
-struct Fresh {
+struct FreshFile {
     position: Position,
     /// Whether the operations that no checkpoint covers are written to it; else only states are.
     keeps_operations: bool,
@@ -589,7 +589,7 @@ struct Fresh {
     first_frame: u64,
 }
 
-impl Fresh {
+impl FreshFile {
     fn new(shared: &Shared, position: Position, keeps_operations: bool) -> Self {
         Self {
             first_frame: position.frame_sequence,
@@ -657,7 +657,7 @@ struct Retired {
 
 /// Turns the old journal files into free files; the housekeeper removes any surplus. The files of a damaged journal are
 /// renamed to `.damaged` instead.
-fn retire(shared: &Shared, old: Old) -> Result<Retired, FileError> {
+fn retire(shared: &Shared, old: OldFiles) -> Result<Retired, FileError> {
     let disk = &*shared.env.disk;
     let mut retired = Retired::default();
     let live = old.live.into_iter().map(|file| (file, old.damaged));

@@ -15,8 +15,8 @@ use chronik_types::ByteRate;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::error::{FileError, unless_refused};
-use crate::index::open_if_there;
+use crate::error::{FileError, tolerate_failed_deletion};
+use crate::index::open_if_exists;
 use crate::log::Shared;
 use crate::shared::backoff::Backoff;
 use crate::shared::remover::Deletion;
@@ -25,13 +25,13 @@ use crate::shared::remover::Deletion;
 const BYTES_PER_SECOND: u64 = 1 << 30;
 /// How long the removal of a file waits for zero-copy responses that are being sent from it, like Kafka's
 /// `file.delete.delay.ms`. A slower consumer loses its connection and fetches again.
-const LOANS_MAX: Duration = Duration::from_secs(60);
+const REGION_WAIT_MAX: Duration = Duration::from_secs(60);
 
 struct Remover {
     shared: Arc<Shared>,
     bandwidth: Mutex<ByteRate>,
     /// Unlinked files that wait until their file regions are released. The number of regions is bounded.
-    lent: JoinSet<(PathBuf, Arc<dyn File>)>,
+    awaiting_regions: JoinSet<(PathBuf, Arc<dyn File>)>,
 }
 
 /// Runs until `stopped` is set.
@@ -43,7 +43,7 @@ pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
 }
 
 fn report(removed: Result<(), FileError>) {
-    if let Err(error) = unless_refused(removed) {
+    if let Err(error) = tolerate_failed_deletion(removed) {
         tracing::warn!(event = "deletion_failed", %error, "cannot remove the files of a deleted log or segment");
     }
 }
@@ -53,7 +53,7 @@ impl Remover {
         Self {
             shared,
             bandwidth: Mutex::new(ByteRate::new(Some(bytes_per_second))),
-            lent: JoinSet::new(),
+            awaiting_regions: JoinSet::new(),
         }
     }
 
@@ -71,7 +71,7 @@ impl Remover {
             }
             tokio::select! {
                 biased;
-                Some(Ok((path, file))) = self.lent.join_next() => {
+                Some(Ok((path, file))) = self.awaiting_regions.join_next() => {
                     report(self.cut_in_steps(&path, &*file).await);
                 }
                 () = self.shared.remover.woken() => {}
@@ -108,7 +108,7 @@ impl Remover {
 
     async fn remove_file(&mut self, path: &Path) -> Result<(), FileError> {
         let disk = &self.shared.env.disk;
-        let file = match open_if_there(&**disk, path, OpenMode::ReadWrite) {
+        let file = match open_if_exists(&**disk, path, OpenMode::ReadWrite) {
             Ok(Some(file)) => file,
             Ok(None) => return Ok(()),
             // Another user's file can be removed, but not truncated.
@@ -117,10 +117,10 @@ impl Remover {
                     .map_err(|e| FileError::new("remove", path, e));
             }
         };
-        if let Some(back) = self.shared.remover.regions.of(&*file) {
+        if let Some(released) = self.shared.remover.regions.of(&*file) {
             let path = path.to_owned();
-            self.lent.spawn(async move {
-                let _ = tokio::time::timeout(LOANS_MAX, back).await;
+            self.awaiting_regions.spawn(async move {
+                let _ = tokio::time::timeout(REGION_WAIT_MAX, released).await;
                 (path, file)
             });
         } else {

@@ -13,7 +13,7 @@ use chronik_io::fs::{Disk, OpenMode, read_up_to};
 use chronik_types::{Offset, PartitionId, TopicId};
 
 use crate::error::FileError;
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 
 const FILE_NAME: &str = "salvaged-logs";
 
@@ -44,7 +44,7 @@ impl SalvagedLogs {
     /// Reads the list. Returns `None` if the file does not exist.
     pub fn read(&self, disk: &dyn Disk) -> Result<Option<Vec<ListedLog>>, FileError> {
         let path = self.path();
-        let Some(file) = open_if_there(disk, &path, OpenMode::Read)? else {
+        let Some(file) = open_if_exists(disk, &path, OpenMode::Read)? else {
             return Ok(None);
         };
         let bytes = file

@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_the_last_write_is_an_entry_before_those_of_the_batches() {
+    fn the_last_write_time_is_stored_in_an_entry_before_the_batch_entries() {
         let mut producers = Producers::default();
         producers.note(&header(2, 0, 1, 0), None, 1_000_000);
         let bytes = encode(&producers, &BTreeMap::new(), false, 0);

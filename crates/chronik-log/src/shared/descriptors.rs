@@ -40,23 +40,23 @@ impl Descriptors {
 
     /// Whether over half of the limit is used. Files without unsynced bytes are then closed, and readers keep none
     /// open.
-    pub(crate) fn are_many(&self) -> bool {
+    pub(crate) fn is_over_half_of_limit(&self) -> bool {
         self.open() > self.max / 2
     }
 
     /// Whether the limit is so near that the housekeeper must close files before appends are rejected.
-    pub(crate) fn are_scarce(&self) -> bool {
+    pub(crate) fn is_near_limit(&self) -> bool {
         self.open() >= self.max - self.max / 8
     }
 
     /// Whether no further file may be opened.
-    pub(crate) fn are_used_up(&self) -> bool {
+    pub(crate) fn is_at_limit(&self) -> bool {
         self.open() >= self.max
     }
 
     /// Whether an append may open another file. A rejection counts as a wait until [`Self::end_wait`].
     pub(crate) fn admit(&self, env: &Env) -> bool {
-        let is_admitted = !self.are_used_up();
+        let is_admitted = !self.is_at_limit();
         if !is_admitted {
             let mut refusing = self.refusing.lock();
             refusing.get_or_insert_with(|| env.waiting_for(WaitCause::FileDescriptors));

@@ -7,10 +7,10 @@ use tokio::sync::watch;
 
 /// The zero-copy reads in flight, over all logs.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct FileRegions(watch::Sender<Out>);
+pub(crate) struct FileRegions(watch::Sender<InFlight>);
 
 #[derive(Debug, Default)]
-struct Out {
+struct InFlight {
     all: usize,
     /// The number of reads for each file; no entry is 0. The key is [`File::identity`], because file names change and
     /// are reused.
@@ -27,36 +27,38 @@ pub(crate) struct Ticket {
 impl FileRegions {
     /// Registers a zero-copy read of `file`. Returns `None` if `max` reads are already in flight.
     pub(crate) fn ticket(&self, file: u64, max: usize) -> Option<Ticket> {
-        let is_given = self.0.send_if_modified(|out| {
-            let has_room = out.all < max;
-            if has_room {
-                out.all += 1;
-                *out.of_file.entry(file).or_default() += 1;
+        let is_granted = self.0.send_if_modified(|in_flight| {
+            let is_below_limit = in_flight.all < max;
+            if is_below_limit {
+                in_flight.all += 1;
+                *in_flight.of_file.entry(file).or_default() += 1;
             }
-            has_room
+            is_below_limit
         });
         let regions = self.clone();
-        is_given.then(|| Ticket { regions, file })
+        is_granted.then(|| Ticket { regions, file })
     }
 
     /// Returns a future that completes when `file` has no more zero-copy reads in flight, or `None` if it has none now.
     pub(crate) fn of(&self, file: &dyn File) -> Option<impl Future<Output = ()> + use<>> {
-        let (file, mut out) = (file.identity()?, self.0.subscribe());
-        let is_lent = out.borrow().of_file.contains_key(&file);
-        is_lent.then_some(async move {
+        let (file, mut in_flight) = (file.identity()?, self.0.subscribe());
+        let has_reads = in_flight.borrow().of_file.contains_key(&file);
+        has_reads.then_some(async move {
             // The error is ignored: each ticket holds a sender, so a closed channel also means that no read is in
             // flight.
-            let _ = out.wait_for(|out| !out.of_file.contains_key(&file)).await;
+            let _ = in_flight
+                .wait_for(|in_flight| !in_flight.of_file.contains_key(&file))
+                .await;
         })
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.regions.0.send_modify(|out| {
-            out.all -= 1;
-            if let Some(count @ 2..) = out.of_file.remove(&self.file) {
-                out.of_file.insert(self.file, count - 1);
+        self.regions.0.send_modify(|in_flight| {
+            in_flight.all -= 1;
+            if let Some(count @ 2..) = in_flight.of_file.remove(&self.file) {
+                in_flight.of_file.insert(self.file, count - 1);
             }
         });
     }

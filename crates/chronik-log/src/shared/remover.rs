@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 
 use super::regions::FileRegions;
 use crate::config::Layout;
-use crate::error::{FileError, unless_refused};
+use crate::error::{FileError, tolerate_failed_deletion};
 
 /// The remover's pending work.
 #[derive(Debug)]
@@ -116,10 +116,10 @@ impl<L: WaitsForDirectory> RemoverState<L> {
                 match self.remove_directory(dir_name) {
                     // The next start, or a new log with this name, removes the remaining files.
                     Err(error) if error.lacks_descriptor() => {}
-                    removed => unless_refused(removed)?,
+                    removed => tolerate_failed_deletion(removed)?,
                 }
             }
-            Err(error) => unless_refused(Err(error))?,
+            Err(error) => tolerate_failed_deletion(Err(error))?,
         }
         self.directory_renamed(dir_name);
         Ok(())
@@ -139,7 +139,7 @@ impl<L: WaitsForDirectory> RemoverState<L> {
     }
 
     /// Completes the deletion of a log that never had a directory.
-    pub(crate) fn has_no_directory(&self, dir_name: &str) {
+    pub(crate) fn finish_deletion_without_directory(&self, dir_name: &str) {
         self.add_gone(vec![dir_name.to_owned()]);
         self.directory_renamed(dir_name);
     }

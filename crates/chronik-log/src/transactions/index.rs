@@ -18,7 +18,7 @@ use chronik_types::{Offset, ProducerId};
 
 use crate::batch::{checksum, checksum_of};
 use crate::error::FileError;
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 
 /// Bytes of one entry.
 pub(crate) const ENTRY_BYTES: usize = 34;
@@ -124,7 +124,7 @@ impl TransactionIndex {
         mut offsets: Range<Offset>,
     ) -> Result<Self, FileError> {
         let mut index = Self::new(path);
-        let Some(file) = open_if_there(disk, &index.path, OpenMode::Read)? else {
+        let Some(file) = open_if_exists(disk, &index.path, OpenMode::Read)? else {
             return Ok(index);
         };
         let len = file.len();
@@ -151,7 +151,7 @@ impl TransactionIndex {
 
     /// Truncates the file after the entries that were loaded.
     pub(crate) fn truncate_file(&self, disk: &dyn Disk) -> Result<(), FileError> {
-        let Some(file) = open_if_there(disk, &self.path, OpenMode::ReadWrite)? else {
+        let Some(file) = open_if_exists(disk, &self.path, OpenMode::ReadWrite)? else {
             return Ok(());
         };
         let failed = |e| FileError::new("truncate", &self.path, e);
@@ -292,7 +292,7 @@ impl AbortedSearch {
     ) -> Result<Option<Vec<AbortedTransaction>>, FileError> {
         for (path, position, crc) in &self.unread {
             let bytes = match read_block(disk, path, *position) {
-                Err(error) if error.is_of_device() => return Ok(None),
+                Err(error) if error.is_device_failure() => return Ok(None),
                 read => read?,
             };
             if bytes.len() < BLOCK_BYTES || checksum(&bytes) != *crc {
@@ -307,7 +307,7 @@ impl AbortedSearch {
 }
 
 fn read_block(disk: &dyn Disk, path: &Path, position: u64) -> Result<Bytes, FileError> {
-    let Some(file) = open_if_there(disk, path, OpenMode::Read)? else {
+    let Some(file) = open_if_exists(disk, path, OpenMode::Read)? else {
         return Ok(Bytes::new());
     };
     read_up_to(&*file, position, BLOCK_BYTES).map_err(|e| FileError::new("read", path, e))

@@ -124,7 +124,7 @@ async fn retention_gets_its_checkpoint_during_a_burst() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_busy_journal_grows_and_it_reserves_nothing_and_yields_to_a_filling_volume() {
+async fn the_journal_grows_only_under_load_reserves_nothing_and_shrinks_on_a_full_disk() {
     let regular = 4 * FILE_BYTES;
     let world = SimWorld::new();
     let (manager, log) = fresh(&world, LogConfig::default()).await;

@@ -72,7 +72,10 @@ async fn a_slow_segment_delays_only_its_own_log() {
     );
     assert_eq!(large.offsets().durable_end, Offset::ZERO);
     assert_eq!(small.offsets().durable_end, Offset::new(1));
-    assert!(manager.writing_for() > Some(A_WHILE), "a hung disk shows");
+    assert!(
+        manager.writing_for() > Some(A_WHILE),
+        "a hung disk is reported"
+    );
     world.disk.heal(hung);
     manager.flush().await;
     assert_eq!(large.offsets().durable_end, Offset::new(2));
@@ -113,7 +116,7 @@ async fn a_truncation_during_the_sync_follows_the_appends_into_the_journal() {
 
 /// Each append is below the size threshold of the bypass, but together the appends saturate a slow disk.
 #[tokio::test(start_paused = true)]
-async fn a_saturated_disk_tries_the_segments_and_a_power_cut_at_any_change_loses_nothing() {
+async fn a_saturated_disk_tries_the_bypass_and_a_power_cut_at_any_switch_loses_nothing() {
     let sync = Duration::from_millis(30);
     for rounds in (4..60).step_by(3) {
         let world = SimWorld::new();

@@ -31,7 +31,7 @@ pub(crate) fn compacted() -> LogConfig {
 }
 
 /// Returns options with which the cleaner runs only when the test calls it.
-pub(crate) fn by_hand() -> LogManagerOptions {
+pub(crate) fn manual_cleaner() -> LogManagerOptions {
     LogManagerOptions {
         cleaner_enable: false,
         ..options()
@@ -124,11 +124,11 @@ pub(crate) async fn clean(manager: &LogManager) -> Option<chronik_log::Compactio
     let key = key("t", 0);
     let run = manager.clean(key.topic_id, key.partition);
     let run = tokio::time::timeout(Duration::from_secs(3600), run).await;
-    run.expect("it ends").unwrap()
+    run.expect("the compaction ends").unwrap()
 }
 
-fn create(manager: &LogManager, class: Durability, config: LogConfig) -> Arc<PartitionLog> {
-    manager.create(key("t", 0), class, config).unwrap()
+fn create(manager: &LogManager, durability: Durability, config: LogConfig) -> Arc<PartitionLog> {
+    manager.create(key("t", 0), durability, config).unwrap()
 }
 
 fn log_of(manager: &LogManager) -> Arc<PartitionLog> {
@@ -138,16 +138,16 @@ fn log_of(manager: &LogManager) -> Arc<PartitionLog> {
 
 #[tokio::test]
 async fn the_last_record_of_every_key_stays_across_passes_and_restarts() {
-    for class in [Durability::QuorumFsync, Durability::QuorumMemory] {
+    for durability in [Durability::QuorumFsync, Durability::QuorumMemory] {
         let world = RealWorld::new();
-        let (manager, _) = world.open_with(by_hand()).await;
-        let log = create(&manager, class, compacted());
+        let (manager, _) = world.open_with(manual_cleaner()).await;
+        let log = create(&manager, durability, compacted());
         let mut written = Records::new();
         fill(&log, 200, &mut written);
         manager.checkpoint().await.unwrap();
         let active = log.segments().last().unwrap().base_offset;
         let before = log.size_bytes();
-        let run = clean(&manager).await.expect("it is dirty");
+        let run = clean(&manager).await.expect("the log is dirty");
         assert_eq!((run.from, run.upto), (Offset::ZERO, active));
         assert!(run.bytes_after < run.bytes_before / 2, "{run:?}");
         assert!(log.size_bytes() < before / 2);
@@ -174,7 +174,7 @@ async fn the_last_record_of_every_key_stays_across_passes_and_restarts() {
 
         let text = std::fs::read_to_string(world.file("cleaner-offset-checkpoint")).unwrap();
         assert_eq!(text, format!("0\n1\nt 0 {active}\n"));
-        let (manager, report) = world.open_with(by_hand()).await;
+        let (manager, report) = world.open_with(manual_cleaner()).await;
         assert!(report.clean);
         let log = log_of(&manager);
         log.set_config(compacted());
@@ -191,9 +191,9 @@ async fn the_last_record_of_every_key_stays_across_passes_and_restarts() {
 }
 
 #[tokio::test]
-async fn what_kafka_reads_of_a_compacted_log_is_whole() {
+async fn a_compacted_log_has_only_valid_kafka_files() {
     let world = RealWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
     fill(&log, 300, &mut Records::new());
     manager.checkpoint().await.unwrap();
@@ -203,7 +203,10 @@ async fn what_kafka_reads_of_a_compacted_log_is_whole() {
     manager.checkpoint().await.unwrap();
     let before = log.segments().len();
     let upto = clean(&manager).await.unwrap().upto;
-    assert!(log.segments().len() < before, "small neighbours became one");
+    assert!(
+        log.segments().len() < before,
+        "small adjacent segments are merged"
+    );
     manager.close().await.unwrap();
     let disk = chronik_io::fs::RealDisk::new();
     let mut lines = Vec::new();
@@ -225,9 +228,9 @@ async fn what_kafka_reads_of_a_compacted_log_is_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tombstones_go_after_their_retention_and_their_keys_with_them() {
+async fn tombstones_and_their_keys_are_removed_after_the_delete_retention() {
     let world = SimWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let config = LogConfig {
         delete_retention_ms: 60_000,
         ..compacted()
@@ -243,18 +246,22 @@ async fn tombstones_go_after_their_retention_and_their_keys_with_them() {
     fill(&log, 200, &mut written);
     manager.checkpoint().await.unwrap();
     clean(&manager).await.unwrap();
-    let of_gone = |log: &PartitionLog| {
+    let offsets_of_deleted_key = |log: &PartitionLog| {
         let found = records_of(&read_all(log));
         let of_key = found.into_iter().filter(|(_, (key, _))| key == "gone");
         of_key.map(|(offset, _)| offset).collect::<Vec<_>>()
     };
-    assert_eq!(of_gone(&log), [1], "the tombstone alone");
-    for (wait, goes) in [(59, false), (2, true)] {
+    assert_eq!(offsets_of_deleted_key(&log), [1], "the tombstone alone");
+    for (wait, is_removed) in [(59, false), (2, true)] {
         tokio::time::sleep(Duration::from_secs(wait)).await;
         fill(&log, 40, &mut written);
         manager.checkpoint().await.unwrap();
         clean(&manager).await.unwrap();
-        assert_eq!(of_gone(&log).is_empty(), goes, "after {wait} s more");
+        assert_eq!(
+            offsets_of_deleted_key(&log).is_empty(),
+            is_removed,
+            "after {wait} s more"
+        );
         assert!(is_compaction_of(&records_of(&read_all(&log)), &written));
     }
 }
@@ -262,7 +269,7 @@ async fn tombstones_go_after_their_retention_and_their_keys_with_them() {
 #[tokio::test]
 async fn a_producers_sequence_survives_the_loss_of_all_its_records() {
     let world = RealWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
     let stamp = |sequence| {
         Some(ProducerStamp {
@@ -293,7 +300,7 @@ async fn a_producers_sequence_survives_the_loss_of_all_its_records() {
             std::fs::remove_file(path).unwrap();
         }
     }
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = log_of(&manager);
     let again = append(&log, keyed(Codec::None, stamp(1), &record)).unwrap();
     assert!(again.duplicate);
@@ -326,12 +333,12 @@ fn with_key_map(cleaner_dedupe_bytes: usize) -> LogManagerOptions {
             cleaner_dedupe_bytes,
             ..MaintenanceOptions::default()
         },
-        ..by_hand()
+        ..manual_cleaner()
     }
 }
 
 #[tokio::test]
-async fn keys_that_do_not_fit_cost_further_rewrites_only_beyond_sixteen_times_the_map() {
+async fn compaction_needs_extra_passes_only_if_the_keys_exceed_sixteen_times_the_key_map() {
     for (map_bytes, is_one_pass) in [(1 << 20, true), (10_000, true), (1_024, false)] {
         let world = RealWorld::new();
         let (manager, _) = world.open_with(with_key_map(map_bytes)).await;
@@ -364,7 +371,7 @@ async fn keys_that_do_not_fit_cost_further_rewrites_only_beyond_sixteen_times_th
 }
 
 #[tokio::test]
-async fn a_log_that_needs_many_passes_lets_a_cleaner_one_take_its_turn() {
+async fn a_log_that_needs_many_passes_does_not_starve_a_less_dirty_log() {
     let world = RealWorld::new();
     let (manager, _) = world
         .open_with(LogManagerOptions {
@@ -405,9 +412,9 @@ async fn a_log_that_needs_many_passes_lets_a_cleaner_one_take_its_turn() {
 }
 
 #[tokio::test]
-async fn a_truncation_below_makes_the_log_dirty_again_also_after_a_restart() {
+async fn a_truncation_below_the_cleaned_offset_makes_the_log_dirty_even_after_a_restart() {
     let world = RealWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
     fill(&log, 200, &mut Records::new());
     manager.checkpoint().await.unwrap();
@@ -417,14 +424,14 @@ async fn a_truncation_below_makes_the_log_dirty_again_also_after_a_restart() {
     fill(&log, 100, &mut Records::new());
     manager.checkpoint().await.unwrap();
     drop((manager, log));
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     assert_eq!(log_of(&manager).compaction().cleaned_offset, Offset::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_damaged_segment_stops_the_compaction_of_its_partition_alone() {
     let world = SimWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
     let other = manager.create(key("other", 0), Durability::QuorumFsync, compacted());
     let other = other.unwrap();
@@ -441,9 +448,9 @@ async fn a_damaged_segment_stops_the_compaction_of_its_partition_alone() {
     };
     assert!(why.contains("00000000000000000000.log: byte"), "{why}");
     assert!(log.compaction().uncleanable.is_some());
-    let told = manager.stats().cleaner_uncleanable;
-    assert_eq!(told, [(log.key().topic_partition(), why)]);
-    assert_eq!(clean(&manager).await, None, "it is not tried again");
+    let reported = manager.stats().cleaner_uncleanable;
+    assert_eq!(reported, [(log.key().topic_partition(), why)]);
+    assert_eq!(clean(&manager).await, None, "the compaction is not retried");
     let of = key("other", 0);
     assert!(
         manager
@@ -457,9 +464,9 @@ async fn a_damaged_segment_stops_the_compaction_of_its_partition_alone() {
 
 /// The batch was stored without being decompressed, and its checksum matches, so this is not disk corruption.
 #[tokio::test(start_paused = true)]
-async fn a_batch_that_cannot_be_opened_stays_and_the_rest_is_compacted() {
+async fn a_batch_that_cannot_be_decompressed_is_kept_and_the_rest_is_compacted() {
     let world = SimWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
     let sealed: Vec<_> = (0..3)
         .map(|n| (format!("sealed {n}"), Some("x".repeat(100))))
@@ -489,7 +496,7 @@ async fn a_batch_that_cannot_be_opened_stays_and_the_rest_is_compacted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_directory_that_is_no_partitions_is_not_looked_into() {
+async fn files_in_a_directory_that_is_not_a_partition_are_left_alone() {
     let world = SimWorld::new();
     let foreign = Path::new(DIR).join("lost+found");
     let file = foreign.join("theirs.cleaned");
@@ -498,15 +505,15 @@ async fn a_directory_that_is_no_partitions_is_not_looked_into() {
         .disk
         .open(&file, chronik_io::fs::OpenMode::CreateNew)
         .unwrap();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     drop(manager);
     assert!(world.disk.exists(&file).unwrap());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_puts_a_compaction_off_and_loses_nothing() {
+async fn a_full_disk_postpones_a_compaction_and_loses_nothing() {
     let world = SimWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
     let mut written = Records::new();
     fill(&log, 200, &mut written);
@@ -533,11 +540,11 @@ async fn a_full_disk_puts_a_compaction_off_and_loses_nothing() {
 
 /// Compaction leaves free space, because the metadata log must never run into a full disk.
 #[tokio::test(start_paused = true)]
-async fn a_compaction_leaves_the_disk_its_reserve() {
+async fn a_compaction_does_not_use_the_reserved_free_space() {
     let world = SimWorld::new();
     let options = LogManagerOptions {
         cleaner_free_bytes_min: 1 << 20,
-        ..by_hand()
+        ..manual_cleaner()
     };
     let (manager, _) = world.open_with(options).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
@@ -553,12 +560,12 @@ async fn a_compaction_leaves_the_disk_its_reserve() {
     assert!(matches!(refused, Err(LogError::File(error)) if error.is_full()));
     assert_eq!(log.segments(), before);
     world.disk.set_capacity(Some(used + (2 << 20)));
-    assert!(clean(&manager).await.is_some(), "it is not given up");
+    assert!(clean(&manager).await.is_some(), "the compaction is retried");
 }
 
 /// The test does not call the cleaner: it starts once a segment is closed and a checkpoint covers that segment.
 #[tokio::test(start_paused = true)]
-async fn the_cleaner_comes_by_itself_once_enough_is_dirty() {
+async fn the_cleaner_starts_automatically_once_enough_is_dirty() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
@@ -582,7 +589,7 @@ async fn a_compaction_keeps_to_its_bytes_per_second() {
             cleaner_bytes_per_second: Some(1000),
             ..MaintenanceOptions::default()
         },
-        ..by_hand()
+        ..manual_cleaner()
     };
     let (manager, _) = world.open_with(options).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
@@ -614,9 +621,9 @@ fn read_each_batch(log: &PartitionLog) -> Bytes {
 
 /// A reader that keeps reading while segments are replaced sees the offsets in order, and the last record of every key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_go_on_while_segments_are_replaced() {
+async fn reads_continue_while_segments_are_replaced() {
     let world = RealWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
     let mut written = Records::new();
     for _ in 0..10 {
@@ -663,7 +670,7 @@ enum Change {
 /// Each sync of the log's files takes a second, so that a pass is slow. The test tries the change at every half second
 /// of the pass.
 #[tokio::test(start_paused = true)]
-async fn what_comes_during_a_compaction_leaves_a_log_that_a_crash_does_not_change() {
+async fn a_change_of_the_log_during_a_compaction_survives_a_crash() {
     for change in [
         Change::LogStart,
         Change::Truncate,
@@ -693,7 +700,7 @@ fn readable(log: &PartitionLog) -> Records {
 
 async fn change_during_compaction(change: Change, after: Duration) {
     let world = SimWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
     let mut written = Records::new();
     fill(&log, 60, &mut written);
@@ -749,7 +756,7 @@ async fn change_during_compaction(change: Change, after: Duration) {
     drop((manager, log));
     world.disk.heal_all();
     world.disk.crash_losing_unsynced();
-    let (manager, report) = world.open_with(by_hand()).await;
+    let (manager, report) = world.open_with(manual_cleaner()).await;
     assert_eq!(report.offline, [], "{change:?} after {after:?}");
     let found = manager.get(of.topic_id, of.partition).map(|log| {
         let found = readable(&log);
@@ -761,11 +768,11 @@ async fn change_during_compaction(change: Change, after: Duration) {
 /// The reader has found the segment, and compaction replaces the segment and its index before the reader opens the
 /// index.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_that_a_compaction_overtakes_looks_again() {
+async fn a_read_is_retried_if_a_compaction_replaces_its_segment() {
     let world = RealWorld::new();
     let disk = Arc::new(PausedDisk::default());
     let env = env(disk.clone());
-    let opened = LogManager::open(&env, world.path(), by_hand()).await;
+    let opened = LogManager::open(&env, world.path(), manual_cleaner()).await;
     let (manager, _) = opened.unwrap();
     let log = create(&manager, Durability::QuorumFsync, compacted());
     let mut written = Records::new();
@@ -774,13 +781,13 @@ async fn a_reader_that_a_compaction_overtakes_looks_again() {
     // The read starts at the end of the last closed segment, where compaction keeps most records.
     let active = log.segments().last().unwrap().base_offset;
     let from = Offset::new(active.get() - 1);
-    let (comes, go_on) = disk.hold_next();
+    let (paused, resume) = disk.hold_next();
     let reader = Arc::clone(&log);
     let read = tokio::task::spawn_blocking(move || reader.read(from, 1, active, true));
     let minute = Duration::from_secs(60);
-    tokio::time::timeout(minute, comes).await.unwrap().unwrap();
+    tokio::time::timeout(minute, paused).await.unwrap().unwrap();
     clean(&manager).await.unwrap();
-    go_on.send(()).unwrap();
+    resume.send(()).unwrap();
     let read = tokio::time::timeout(minute, read).await.unwrap();
     let read = read.unwrap().unwrap();
     assert_eq!(read.next_offset, active);
@@ -794,14 +801,14 @@ async fn a_reader_that_a_compaction_overtakes_looks_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_ends_a_slow_compaction_and_leaves_nothing_of_it() {
+async fn a_shutdown_cancels_a_slow_compaction_and_leaves_no_temporary_files() {
     let world = SimWorld::new();
     let options = LogManagerOptions {
         upkeep: MaintenanceOptions {
             cleaner_bytes_per_second: Some(1000),
             ..MaintenanceOptions::default()
         },
-        ..by_hand()
+        ..manual_cleaner()
     };
     let (manager, _) = world.open_with(options.clone()).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
@@ -833,9 +840,9 @@ async fn a_stop_ends_a_slow_compaction_and_leaves_nothing_of_it() {
 }
 
 #[tokio::test]
-async fn a_log_that_is_compacted_and_deleted_from_loses_its_oldest_segments_too() {
+async fn retention_deletes_the_oldest_segments_of_a_log_with_both_cleanup_policies() {
     let world = RealWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let config = LogConfig {
         cleanup_delete: true,
         retention_ms: None,
@@ -866,9 +873,9 @@ async fn a_log_that_is_compacted_and_deleted_from_loses_its_oldest_segments_too(
 
 /// The test appends transactional data and markers by producer id, as they appear in a log taken over from Kafka.
 #[tokio::test]
-async fn aborted_data_goes_and_nothing_above_an_open_transaction_is_touched() {
+async fn aborted_data_is_removed_and_nothing_above_an_open_transaction_is_compacted() {
     let world = RealWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = create(&manager, Durability::QuorumFsync, compacted());
     let follow = |builder: BatchBuilder, key: &[u8], value: &[u8]| {
         let end = log.offsets().log_end;
@@ -900,7 +907,7 @@ async fn aborted_data_goes_and_nothing_above_an_open_transaction_is_touched() {
     fill(&log, 100, &mut Records::new());
     manager.checkpoint().await.unwrap();
     assert_eq!(log.first_open_transaction(), Some(Offset::new(open)));
-    assert_eq!(clean(&manager).await, None, "nothing is decided");
+    assert_eq!(clean(&manager).await, None, "the transaction is still open");
     end(8, 1);
     manager.checkpoint().await.unwrap();
     let run = clean(&manager).await.unwrap();

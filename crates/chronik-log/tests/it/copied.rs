@@ -3,15 +3,15 @@
 use chronik_protocol::{BatchIter, without_records};
 use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
 
-use crate::compact::{by_hand, clean, compacted, fill};
+use crate::compact::{clean, compacted, fill, manual_cleaner};
 use crate::support::*;
 
 const NOW: Timestamp = Timestamp::from_millis(5);
 
 #[tokio::test]
-async fn a_copy_of_a_compacted_log_knows_where_each_epoch_ends() {
+async fn a_replica_of_a_compacted_log_has_the_same_epoch_end_offsets() {
     let world = RealWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let create = |name| manager.create(key(name, 0), Durability::QuorumFsync, compacted());
     let (log, copy) = (create("t").unwrap(), create("copy").unwrap());
     let epochs = [0, 1, 2].map(LeaderEpoch::new);
@@ -29,9 +29,9 @@ async fn a_copy_of_a_compacted_log_knows_where_each_epoch_ends() {
 }
 
 #[tokio::test]
-async fn a_copy_that_begins_with_a_gap_keeps_its_start_and_can_be_cut_in_the_gap() {
-    for class in [Durability::QuorumFsync, Durability::QuorumMemory] {
-        let (world, manager, log) = RealWorld::with_log(class, compacted()).await;
+async fn a_replica_that_begins_with_a_gap_keeps_its_start_and_can_be_truncated_in_the_gap() {
+    for durability in [Durability::QuorumFsync, Durability::QuorumMemory] {
+        let (world, manager, log) = RealWorld::with_log(durability, compacted()).await;
         let at = |base, epoch| placed(batch(2, b"a", 5, None), base, epoch);
         log.append_as_follower(NOW, at(100, 0)).unwrap();
         manager.close().await.unwrap();

@@ -70,23 +70,23 @@ fn op() -> impl Strategy<Value = Op> {
 
 /// The state of a log at one moment: its start offset and its batches. `None` before its creation or after its
 /// deletion.
-type Moment = Option<(i64, Vec<(i64, i64, Bytes)>)>;
+type LogState = Option<(i64, Vec<(i64, i64, Bytes)>)>;
 
 #[derive(Default)]
 struct Model {
     /// The state of each partition after each operation, beginning with the last acknowledged state.
-    logs: BTreeMap<usize, Vec<Moment>>,
+    logs: BTreeMap<usize, Vec<LogState>>,
 }
 
 impl Model {
-    fn now(&self, partition: usize) -> Moment {
+    fn now(&self, partition: usize) -> LogState {
         self.logs
             .get(&partition)
             .and_then(|moments| moments.last().cloned())
             .flatten()
     }
 
-    fn push(&mut self, partition: usize, moment: Moment) {
+    fn push(&mut self, partition: usize, moment: LogState) {
         self.logs
             .entry(partition)
             .or_insert_with(|| vec![None])
@@ -109,13 +109,13 @@ impl Model {
     }
 }
 
-fn end_of(moment: &Moment) -> i64 {
+fn end_of(moment: &LogState) -> i64 {
     moment.as_ref().map_or(0, |(start, batches)| {
         batches.last().map_or(*start, |batch| batch.1)
     })
 }
 
-fn recovered(log: &PartitionLog) -> Moment {
+fn recovered(log: &PartitionLog) -> LogState {
     let offsets = log.offsets();
     assert_eq!(
         offsets.durable_end, offsets.log_end,
@@ -124,7 +124,7 @@ fn recovered(log: &PartitionLog) -> Moment {
     observed(log)
 }
 
-fn observed(log: &PartitionLog) -> Moment {
+fn observed(log: &PartitionLog) -> LogState {
     let offsets = log.offsets();
     let mut batches = Vec::new();
     let bytes = read_all(log);
@@ -150,7 +150,7 @@ fn observed(log: &PartitionLog) -> Moment {
 }
 
 /// Drops the batches that lie wholly below the log start offset, because they may or may not still be readable.
-fn visible(moment: &Moment) -> Moment {
+fn visible(moment: &LogState) -> LogState {
     moment.as_ref().map(|(start, batches)| {
         (
             *start,
@@ -164,7 +164,7 @@ fn visible(moment: &Moment) -> Moment {
 }
 
 /// Whether `found` matches `moment`, allowing for the records that compaction removes from the compacted log.
-fn agree(partition: usize, moment: &Moment, found: &Moment) -> bool {
+fn agree(partition: usize, moment: &LogState, found: &LogState) -> bool {
     let (moment, found) = (visible(moment), visible(found));
     let (Some(was), Some(is)) = (&moment, &found) else {
         return moment == found;
@@ -211,14 +211,14 @@ fn config(partition: usize) -> LogConfig {
 struct Node {
     manager: LogManager,
     /// How often each partition's topic was created, which is part of its topic id.
-    lives: BTreeMap<usize, u8>,
+    topic_generations: BTreeMap<usize, u8>,
     disk: SimDisk,
 }
 
 impl Node {
     fn log(&mut self, model: &mut Model, partition: usize) -> Option<Arc<PartitionLog>> {
-        let life = *self.lives.entry(partition).or_insert(1);
-        let key = key_of("t", life, partition as i32);
+        let generation = *self.topic_generations.entry(partition).or_insert(1);
+        let key = key_of("t", generation, partition as i32);
         if let Some(log) = self.manager.get(key.topic_id, key.partition) {
             return Some(log);
         }
@@ -324,7 +324,7 @@ impl Node {
                     .is_ok()
                 {
                     model.acknowledge(partition);
-                    *self.lives.entry(partition).or_insert(1) += 1;
+                    *self.topic_generations.entry(partition).or_insert(1) += 1;
                 }
             }
             Op::Compact => self.compact(model).await,
@@ -362,8 +362,8 @@ impl Node {
     /// Compares every log with the model, and resets the model to the state that was found.
     fn compare(&mut self, model: &mut Model) {
         for partition in 0..PARTITIONS {
-            let life = *self.lives.entry(partition).or_insert(1);
-            let key = key_of("t", life, partition as i32);
+            let generation = *self.topic_generations.entry(partition).or_insert(1);
+            let key = key_of("t", generation, partition as i32);
             let found = self
                 .manager
                 .get(key.topic_id, key.partition)
@@ -386,7 +386,7 @@ impl Node {
             let deleted = found.is_none() && moments.len() > 1;
             *moments = vec![visible(&found)];
             if deleted && moments.len() == 1 {
-                *self.lives.entry(partition).or_insert(1) += 1;
+                *self.topic_generations.entry(partition).or_insert(1) += 1;
             }
         }
     }
@@ -408,7 +408,7 @@ fn keyed_batch(n: u8, records: u8, bytes: u16) -> BytesMut {
 }
 
 /// A log in one line: each batch's offsets, size and checksum.
-fn describe(moment: &Moment) -> String {
+fn describe(moment: &LogState) -> String {
     let Some((start, batches)) = moment else {
         return "none".to_owned();
     };
@@ -441,7 +441,7 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
         },
     };
     let mut model = Model::default();
-    let mut lives = BTreeMap::new();
+    let mut topic_generations = BTreeMap::new();
     for (ops, crash_at, crash_recovery_at) in rounds {
         let (manager, report) = world.open_with(options()).await;
         assert_eq!(report.offline, []);
@@ -449,7 +449,7 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
         let disk = world.disk.clone();
         let mut node = Node {
             manager,
-            lives,
+            topic_generations,
             disk,
         };
         node.compare(&mut model);
@@ -466,7 +466,7 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
                 break;
             }
         }
-        lives = std::mem::take(&mut node.lives);
+        topic_generations = std::mem::take(&mut node.topic_generations);
         drop(node);
         world.disk.crash(&rng);
         // A second power cut may interrupt the recovery.
@@ -487,7 +487,7 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
     let disk = world.disk.clone();
     let mut node = Node {
         manager,
-        lives,
+        topic_generations,
         disk,
     };
     node.compare(&mut model);
@@ -522,10 +522,10 @@ proptest! {
 async fn a_journal_cut_at_every_byte_of_its_tail_gives_the_state_after_some_operation() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
-    let mut moments: Vec<Vec<Moment>> = vec![vec![None, None]];
+    let mut moments: Vec<Vec<LogState>> = vec![vec![None, None]];
     let mut node = Node {
         manager,
-        lives: BTreeMap::new(),
+        topic_generations: BTreeMap::new(),
         disk: world.disk.clone(),
     };
     let mut model = Model::default();
@@ -584,7 +584,7 @@ async fn a_journal_cut_at_every_byte_of_its_tail_gives_the_state_after_some_oper
             (None, Vec::new()),
             "cut at {cut}"
         );
-        let found: Vec<Moment> = (0..2)
+        let found: Vec<LogState> = (0..2)
             .map(|partition| {
                 let key = key_of("t", 1, partition);
                 manager
@@ -592,8 +592,8 @@ async fn a_journal_cut_at_every_byte_of_its_tail_gives_the_state_after_some_oper
                     .and_then(|log| recovered(&log))
             })
             .collect();
-        let visible: Vec<Moment> = found.iter().map(visible).collect();
-        let matches = |moment: &Vec<Moment>| {
+        let visible: Vec<LogState> = found.iter().map(visible).collect();
+        let matches = |moment: &Vec<LogState>| {
             moment.iter().zip(&visible).all(|(moment, found)| {
                 crate::crash::visible(moment) == *found
                     // A log's creation is a separate journal record, so the log may exist and be empty.

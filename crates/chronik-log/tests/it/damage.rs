@@ -9,7 +9,9 @@ use chronik_log::{LogConfig, LogError, LogManager, PartitionLog};
 use chronik_protocol::Codec;
 use chronik_types::{Durability, LeaderEpoch, Offset};
 
-use crate::compact::{Records, by_hand, compacted, fill, is_compaction_of, keyed, records_of};
+use crate::compact::{
+    Records, compacted, fill, is_compaction_of, keyed, manual_cleaner, records_of,
+};
 use crate::support::*;
 
 const BATCHES: usize = 12;
@@ -23,7 +25,7 @@ struct Replica {
 impl Replica {
     async fn new(config: LogConfig, write: impl FnOnce(&Arc<PartitionLog>)) -> Self {
         let world = SimWorld::new();
-        let (manager, _) = world.open_with(by_hand()).await;
+        let (manager, _) = world.open_with(manual_cleaner()).await;
         let log = manager.create(key("orders", 0), Durability::QuorumFsync, config);
         let log = log.unwrap();
         write(&log);
@@ -56,7 +58,7 @@ impl Replica {
     async fn restart(self) -> Self {
         let config = self.log.config();
         self.manager.close().await.unwrap();
-        let (manager, _) = self.world.open_with(by_hand()).await;
+        let (manager, _) = self.world.open_with(manual_cleaner()).await;
         let log = manager.all().remove(0);
         log.set_config(config);
         Self {
@@ -289,7 +291,7 @@ async fn a_corrupt_epoch_at_the_start_or_end_of_an_epoch_does_not_outlive_a_rest
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_epoch_that_is_out_of_order_does_not_discredit_the_checkpoint() {
+async fn an_out_of_order_epoch_in_a_batch_does_not_invalidate_the_epoch_checkpoint() {
     let intact = Replica::plain().await;
     for (segment, batch, byte, mask) in [(12, 0, 14, 1), (12, 0, 12, 0x80), (0, 5, 14, 1)] {
         let damaged = Replica::plain().await.restart().await;
@@ -347,7 +349,7 @@ async fn damage_across_the_divergence_point_is_repaired_only_up_to_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_value_that_a_repair_brings_back_is_compacted_away_again() {
+async fn a_value_that_a_repair_restores_is_compacted_away_again() {
     for loses_power in [false, true] {
         let history = |log: &Arc<PartitionLog>| {
             put(log, "deleted", Some("value"));
@@ -365,7 +367,7 @@ async fn a_value_that_a_repair_brings_back_is_compacted_away_again() {
         assert!(records_of(&read_all(&replica.log)).contains_key(&0));
         if loses_power {
             replica.world.disk.crash_losing_unsynced();
-            replica.manager = replica.world.open_with(by_hand()).await.0;
+            replica.manager = replica.world.open_with(manual_cleaner()).await.0;
             replica.log = replica.manager.all().remove(0);
         }
         replica.log.set_config(compacted_singly());
@@ -380,24 +382,25 @@ async fn a_value_that_a_repair_brings_back_is_compacted_away_again() {
 async fn compacted_segments_outlive_the_loss_of_the_checkpoint_that_allowed_their_compaction() {
     // The recovery point is in the first or a later segment of a group that compaction merges. With `quorum-memory`, it
     // is at the start of the segment.
-    for (class, batches) in [
+    for (durability, batches) in [
         (Durability::QuorumMemory, 30),
         (Durability::QuorumFsync, 30),
         (Durability::QuorumFsync, 5),
     ] {
         for (segment_bytes, is_interrupted) in [(1 << 20, false), (1 << 20, true), (4096, false)] {
-            let what = format!("{class:?}, {batches} batches, {segment_bytes}, {is_interrupted}");
+            let what =
+                format!("{durability:?}, {batches} batches, {segment_bytes}, {is_interrupted}");
             let is_merged = batches > 5 && segment_bytes > 4096;
-            if !is_merged && (is_interrupted || class == Durability::QuorumMemory) {
+            if !is_merged && (is_interrupted || durability == Durability::QuorumMemory) {
                 continue;
             }
             let world = SimWorld::new();
-            let (manager, _) = world.open_with(by_hand()).await;
+            let (manager, _) = world.open_with(manual_cleaner()).await;
             let log = manager
-                .create(key("orders", 0), class, compacted())
+                .create(key("orders", 0), durability, compacted())
                 .unwrap();
             fill(&log, batches, &mut Records::new());
-            match class {
+            match durability {
                 Durability::QuorumFsync => manager.checkpoint().await.unwrap(),
                 Durability::QuorumMemory => tokio::time::sleep(Duration::from_secs(5)).await,
             }
@@ -428,7 +431,7 @@ async fn compacted_segments_outlive_the_loss_of_the_checkpoint_that_allowed_thei
                 let file = Path::new(DIR).join("orders-0/cleaner-offset");
                 assert!(disk.damage(&file, Vec::clear));
             }
-            let (manager, report) = replica.world.open_with(by_hand()).await;
+            let (manager, report) = replica.world.open_with(manual_cleaner()).await;
             assert_eq!(report.offline, [], "{what}");
             (replica.log, replica.manager) = (manager.all().remove(0), manager);
             assert!(replica.log.offsets().log_end >= upto, "{what}");

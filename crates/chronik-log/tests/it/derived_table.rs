@@ -89,7 +89,7 @@ async fn stopped() -> (SimWorld, Vec<u8>) {
     (world, older)
 }
 
-async fn spoil(world: &SimWorld, name: &str, damage: Damage, older_snapshot: &[u8]) {
+async fn damage_file(world: &SimWorld, name: &str, damage: Damage, older_snapshot: &[u8]) {
     let mut bytes = read_file(&world.disk, &path(name));
     let entry_bytes = if name.ends_with(".index") { 8 } else { 12 };
     let is_epochs = name.ends_with("leader-epoch-checkpoint");
@@ -142,7 +142,7 @@ fn lookups(log: &PartitionLog) -> String {
     text
 }
 
-async fn answers(manager: &LogManager, log: &Arc<PartitionLog>, probe: Probe) -> String {
+async fn probe_results(manager: &LogManager, log: &Arc<PartitionLog>, probe: Probe) -> String {
     match probe {
         Probe::Lookups => {
             let ends: Vec<_> = (0..9).map(|e| log.epoch_end(LeaderEpoch::new(e))).collect();
@@ -177,8 +177,11 @@ async fn probed(world: &SimWorld, probe: Probe) -> String {
     let log = manager.get(key.topic_id, key.partition).unwrap();
     log.set_config(config());
     // The timeout is needed because the probe never returns if the node exits.
-    let answers = tokio::time::timeout(Duration::from_secs(3600), answers(&manager, &log, probe));
-    answers.await.unwrap_or_default()
+    let probe_results = tokio::time::timeout(
+        Duration::from_secs(3600),
+        probe_results(&manager, &log, probe),
+    );
+    probe_results.await.unwrap_or_default()
 }
 
 #[tokio::test(start_paused = true)]
@@ -190,7 +193,7 @@ async fn a_scrub_rebuilds_every_damaged_index_once() {
             let world = intact.copy().await;
             match damage {
                 Stale => assert!(world.disk.damage(&path(name), |bytes| bytes.truncate(12))),
-                _ => spoil(&world, name, damage, &[]).await,
+                _ => damage_file(&world, name, damage, &[]).await,
             }
             let (manager, _) = world.open().await;
             let log = manager.all().remove(0);
@@ -208,7 +211,7 @@ async fn a_scrub_rebuilds_every_damaged_index_once() {
 #[tokio::test(start_paused = true)]
 async fn a_shortened_time_index_of_a_long_active_segment_hides_no_timestamp() {
     let (world, _) = stopped().await;
-    spoil(&world, FILES[3], Damage::Stale, &[]).await;
+    damage_file(&world, FILES[3], Damage::Stale, &[]).await;
     // The peak timestamp is at batch 66, and recovery reads only the batches after it.
     let mut options = options();
     options.index_sync_bytes = 100;
@@ -221,7 +224,7 @@ async fn a_shortened_time_index_of_a_long_active_segment_hides_no_timestamp() {
 #[tokio::test(start_paused = true)]
 async fn a_node_starts_on_a_full_disk_without_its_partition_metadata() {
     let (world, _) = stopped().await;
-    spoil(&world, FILES[6], Damage::Missing, &[]).await;
+    damage_file(&world, FILES[6], Damage::Missing, &[]).await;
     world.fill();
     let (manager, _) = world.open().await;
     world.disk.set_capacity(None);
@@ -231,7 +234,7 @@ async fn a_node_starts_on_a_full_disk_without_its_partition_metadata() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_damage_to_a_derived_file_changes_an_answer() {
+async fn no_damage_to_a_derived_file_changes_a_result() {
     use Damage::*;
     let (intact, older_snapshot) = stopped().await;
     let mut wrong = Vec::new();
@@ -244,7 +247,7 @@ async fn no_damage_to_a_derived_file_changes_an_answer() {
         for name in FILES {
             for damage in [Missing, Empty, Stale, Garbage, Plausible] {
                 let world = intact.copy().await;
-                spoil(&world, name, damage, &older_snapshot).await;
+                damage_file(&world, name, damage, &older_snapshot).await;
                 if probed(&world, probe).await != expected {
                     wrong.push(format!("{name} {damage:?} {probe:?}"));
                 }

@@ -206,8 +206,11 @@ async fn over_their_budget_the_longest_idle_producers_expire_early_but_none_with
 async fn producers_of_a_log_with_few_do_not_expire_early_because_of_another_log() {
     let node = Node::new().await;
     node.send(1, 0);
-    let (class, config) = (Durability::QuorumFsync, LogConfig::default());
-    let crowded = node.manager.create(key("u", 0), class, config).unwrap();
+    let (durability, config) = (Durability::QuorumFsync, LogConfig::default());
+    let crowded = node
+        .manager
+        .create(key("u", 0), durability, config)
+        .unwrap();
     for id in 0..6001 {
         node.manager.wait_for_journal_space().await;
         append(&crowded, batch(1, b"value", 0, Some((id, 0, 0)))).unwrap();

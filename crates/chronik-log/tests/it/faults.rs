@@ -17,7 +17,7 @@ async fn an_append_without_space_leaves_nothing_behind_and_the_next_one_fits() {
         .unwrap();
     write(&log, 3, b"first");
     manager.flush().await;
-    let windows = manager.stats().windows;
+    let journal_commits = manager.stats().journal_commits;
     for fault in ["short", "full"] {
         if fault == "short" {
             world.disk.inject_times("*.log", Fault::ShortWrite, 1);
@@ -34,8 +34,8 @@ async fn an_append_without_space_leaves_nothing_behind_and_the_next_one_fits() {
     }
     manager.flush().await;
     assert_eq!(
-        manager.stats().windows,
-        windows,
+        manager.stats().journal_commits,
+        journal_commits,
         "nothing went into the journal"
     );
     write(&log, 2, b"second");
@@ -55,7 +55,7 @@ async fn an_append_without_space_leaves_nothing_behind_and_the_next_one_fits() {
 /// A log with unsynced bytes keeps its file open. At the limit of open files, the node rejects appends, syncs the files
 /// and then continues.
 #[tokio::test(start_paused = true)]
-async fn more_logs_than_files_may_be_open_are_written_in_turns() {
+async fn logs_beyond_the_open_file_limit_are_written_in_turns() {
     let world = SimWorld::new();
     let few = LogManagerOptions {
         open_files_max: 8,
@@ -65,8 +65,10 @@ async fn more_logs_than_files_may_be_open_are_written_in_turns() {
     let logs: Vec<_> = (0..20)
         .map(|number| {
             let key = key("t", number);
-            let class = Durability::QuorumFsync;
-            manager.create(key, class, LogConfig::default()).unwrap()
+            let durability = Durability::QuorumFsync;
+            manager
+                .create(key, durability, LogConfig::default())
+                .unwrap()
         })
         .collect();
     let refused = |logs: &[std::sync::Arc<chronik_log::PartitionLog>]| {
@@ -87,7 +89,7 @@ async fn more_logs_than_files_may_be_open_are_written_in_turns() {
         let now = refused(&logs);
         assert!(
             now < left,
-            "{now} of {left} logs find no room after a checkpoint"
+            "{now} of {left} logs still reject appends after a checkpoint"
         );
         left = now;
     }
@@ -248,7 +250,7 @@ async fn recovery_reads_what_was_not_checkpointed_and_not_the_log() {
 
 /// The topic is deleted after the checkpoint has collected its files, while it waits for the disk.
 #[tokio::test(start_paused = true)]
-async fn a_partition_deleted_while_a_checkpoint_syncs_it_ends_nothing() {
+async fn deleting_a_partition_while_a_checkpoint_syncs_it_does_not_stop_the_node() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
     let manager = std::sync::Arc::new(manager);
@@ -285,7 +287,7 @@ async fn a_partition_deleted_while_a_checkpoint_syncs_it_ends_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_checkpoint_that_a_full_disk_put_off_is_tried_again_by_itself() {
+async fn a_checkpoint_that_failed_on_a_full_disk_is_retried_automatically() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
     let log = manager
@@ -332,7 +334,7 @@ async fn a_stop_on_a_full_disk_syncs_the_records_of_a_quorum_memory_log() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn producers_of_deleted_batches_outlive_a_power_cut_after_checkpoints_that_were_put_off() {
+async fn producers_of_deleted_batches_survive_a_power_cut_after_postponed_checkpoints() {
     for is_healed in [true, false] {
         let world = SimWorld::new();
         let options = LogManagerOptions {

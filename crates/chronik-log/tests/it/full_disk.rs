@@ -26,7 +26,7 @@ impl SimWorld {
 }
 
 /// Lets the background tasks finish.
-async fn rest() {
+async fn settle() {
     tokio::time::sleep(Duration::from_secs(1)).await;
 }
 
@@ -43,7 +43,7 @@ fn get(manager: &LogManager, partition: i32) -> Arc<PartitionLog> {
 /// Three logs with two leader epochs each, and with records that no checkpoint covers.
 async fn written(world: &SimWorld, batches: usize) -> (LogManager, Vec<bytes::Bytes>) {
     let (manager, _) = world.open().await;
-    rest().await;
+    settle().await;
     let create = |n| manager.create(key("t", n), FSYNC, LogConfig::default());
     let logs: Vec<_> = (0..3).map(|n| create(n).unwrap()).collect();
     for epoch in [1, 2] {
@@ -55,7 +55,7 @@ async fn written(world: &SimWorld, batches: usize) -> (LogManager, Vec<bytes::By
             manager.flush().await;
         }
     }
-    rest().await;
+    settle().await;
     (manager, logs.iter().map(|log| read_all(log)).collect())
 }
 
@@ -75,7 +75,7 @@ async fn recovery_needs_no_free_space_however_often_it_runs() {
                 let second = Offset::new(i64::try_from(batches).unwrap());
                 assert_eq!(log.epoch_at(second), Some(LeaderEpoch::new(2)));
             }
-            rest().await;
+            settle().await;
         }
         assert_eq!(*world.ended.lock().unwrap(), []);
     }
@@ -117,7 +117,7 @@ async fn the_journal_is_recycled_and_deleted_records_are_freed_without_space() {
     let log = log.unwrap();
     log.start_epoch(LeaderEpoch::new(1));
     write(&log, 500, b"value");
-    rest().await;
+    settle().await;
     world.fill();
     let used = world.used();
     // Each deletion writes one journal frame, and together the frames exceed the journal's capacity several times.
@@ -130,7 +130,7 @@ async fn the_journal_is_recycled_and_deleted_records_are_freed_without_space() {
     assert!(rolled.wants_checkpoint);
     manager.checkpoint().await.unwrap();
     let freed = log.apply_retention(now, end).await.unwrap().freed;
-    rest().await;
+    settle().await;
     assert!(freed > 5000 && world.used() < used, "{freed}");
     assert_eq!(*world.ended.lock().unwrap(), []);
     drop((manager, log));
@@ -146,7 +146,7 @@ async fn a_batch_larger_than_a_journal_file_takes_no_space_in_the_journal() {
     let (manager, _) = world.open().await;
     let create = |n| manager.create(key("t", n), FSYNC, LogConfig::default());
     let logs = [create(0).unwrap(), create(1).unwrap()];
-    rest().await;
+    settle().await;
     let large = vec![7; 2 << 20];
     world
         .disk
@@ -196,29 +196,29 @@ async fn a_wait_for_the_journal_is_recorded_with_its_cause() {
     ] {
         let hung = world.disk.inject(path, Fault::HungSync);
         write(&log, 1, &vec![7; bytes]);
-        rest().await;
+        settle().await;
         assert!(env.waits.oldest(cause).is_some(), "{cause}");
         world.disk.heal(hung);
-        rest().await;
+        settle().await;
         assert_eq!(env.waits.oldest(cause), None, "{cause}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_append_that_is_refused_a_descriptor_causes_files_to_be_closed() {
-    for class in [FSYNC, Durability::QuorumMemory] {
+    for durability in [FSYNC, Durability::QuorumMemory] {
         let world = SimWorld::new();
         let few = LogManagerOptions {
             open_files_max: 8,
             ..options()
         };
         let (manager, _) = world.open_with(few).await;
-        let create = |n| manager.create(key("t", n), class, LogConfig::default());
+        let create = |n| manager.create(key("t", n), durability, LogConfig::default());
         let logs: Vec<_> = (0..30).map(|n| create(n).unwrap()).collect();
         for _ in 0..2 {
             for log in &logs {
                 if append(log, batch(1, b"x", 5, None)).is_err() {
-                    rest().await;
+                    settle().await;
                     write(log, 1, b"x");
                 }
             }

@@ -15,7 +15,7 @@ use crate::compact::{compacted, keyed};
 use crate::support::*;
 
 const NOW: i64 = 1_700_000_000_000;
-const CLASSES: [Durability; 2] = [Durability::QuorumFsync, Durability::QuorumMemory];
+const DURABILITIES: [Durability; 2] = [Durability::QuorumFsync, Durability::QuorumMemory];
 
 /// Returns options with which the state of more than eleven producers counts as large.
 fn small_limits() -> LogManagerOptions {
@@ -41,12 +41,12 @@ fn send(log: &Arc<PartitionLog>, id: i64, bytes: usize) -> bool {
 
 /// Returns a log to which each of 300 producers has written one batch. No snapshot contains these producers yet.
 async fn with_many_producers(
-    class: Durability,
+    durability: Durability,
     config: LogConfig,
 ) -> (SimWorld, LogManager, Arc<PartitionLog>) {
     let world = SimWorld::new();
     let (manager, _) = world.open_with(small_limits()).await;
-    let log = manager.create(key("t", 0), class, config).unwrap();
+    let log = manager.create(key("t", 0), durability, config).unwrap();
     for id in 0..300 {
         send(&log, id, 1);
     }
@@ -94,8 +94,8 @@ fn files_of(world: &SimWorld, suffix: &str) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn rolls_write_no_large_snapshot_and_checkpoints_only_a_fraction_of_the_appended_bytes() {
-    for class in CLASSES {
-        let (world, manager, log) = with_many_producers(class, segments_of(4000)).await;
+    for durability in DURABILITIES {
+        let (world, manager, log) = with_many_producers(durability, segments_of(4000)).await;
         for _ in 0..150 {
             let before = world.disk.counters("*.snapshot*").writes;
             write(&log, 1, &[7; 3000]);
@@ -111,8 +111,12 @@ async fn rolls_write_no_large_snapshot_and_checkpoints_only_a_fraction_of_the_ap
 
 #[tokio::test(start_paused = true)]
 async fn segments_are_deleted_only_once_a_snapshot_has_their_producers() {
-    for (class, restarts_first) in CLASSES.into_iter().flat_map(|c| [(c, false), (c, true)]) {
-        let (world, mut manager, mut log) = with_many_producers(class, segments_of(4000)).await;
+    for (durability, restarts_first) in DURABILITIES
+        .into_iter()
+        .flat_map(|c| [(c, false), (c, true)])
+    {
+        let (world, mut manager, mut log) =
+            with_many_producers(durability, segments_of(4000)).await;
         write(&log, 1, &[7; 3900]);
         manager.checkpoint().await.unwrap();
         if restarts_first {
@@ -129,8 +133,8 @@ async fn segments_are_deleted_only_once_a_snapshot_has_their_producers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_that_a_start_has_found_lets_segments_go_without_being_written_again() {
-    let (world, manager, log) = with_many_producers(CLASSES[0], segments_of(4000)).await;
+async fn a_snapshot_found_at_startup_allows_segment_deletion_without_being_rewritten() {
+    let (world, manager, log) = with_many_producers(DURABILITIES[0], segments_of(4000)).await;
     write(&log, 1, &[7; 3900]);
     manager.close().await.unwrap();
     let (manager, log) = restart(&world, manager).await;
@@ -141,8 +145,8 @@ async fn a_snapshot_that_a_start_has_found_lets_segments_go_without_being_writte
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_does_not_keep_segments_for_a_snapshot_that_it_cannot_take() {
-    let (world, manager, log) = with_many_producers(CLASSES[0], segments_of(4000)).await;
+async fn segments_are_deleted_on_a_full_disk_even_if_the_snapshot_does_not_fit() {
+    let (world, manager, log) = with_many_producers(DURABILITIES[0], segments_of(4000)).await;
     write(&log, 1, &[7; 3900]);
     manager.checkpoint().await.unwrap();
     world.disk.set_capacity(Some(1));
@@ -157,7 +161,7 @@ async fn a_full_disk_does_not_keep_segments_for_a_snapshot_that_it_cannot_take()
 
 #[tokio::test(start_paused = true)]
 async fn appends_continue_while_a_large_snapshot_is_written_and_a_truncation_discards_it() {
-    let (world, manager, log) = with_many_producers(CLASSES[0], segments_of(1 << 30)).await;
+    let (world, manager, log) = with_many_producers(DURABILITIES[0], segments_of(1 << 30)).await;
     let hang = world.disk.inject("*.snapshot.tmp", Fault::HungSync);
     write(&log, 1, &vec![7; 120_000]);
     let own = manager.clone();
@@ -180,14 +184,16 @@ async fn appends_continue_while_a_large_snapshot_is_written_and_a_truncation_dis
 
 #[tokio::test(start_paused = true)]
 async fn a_compacted_log_gets_a_large_snapshot_only_when_it_is_worth_compacting() {
-    for class in CLASSES {
+    for durability in DURABILITIES {
         let world = SimWorld::new();
         let options = LogManagerOptions {
             cleaner_enable: true,
             ..small_limits()
         };
         let (manager, _) = world.open_with(options).await;
-        let log = manager.create(key("t", 0), class, compacted()).unwrap();
+        let log = manager
+            .create(key("t", 0), durability, compacted())
+            .unwrap();
         for id in 0..300 {
             send(&log, id, 1);
         }
@@ -206,8 +212,8 @@ async fn a_compacted_log_gets_a_large_snapshot_only_when_it_is_worth_compacting(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_that_a_truncation_may_remove_lets_no_segment_go() {
-    let (_world, manager, log) = with_many_producers(CLASSES[0], segments_of(4000)).await;
+async fn a_snapshot_that_a_truncation_may_remove_allows_no_segment_deletion() {
+    let (_world, manager, log) = with_many_producers(DURABILITIES[0], segments_of(4000)).await;
     write(&log, 1, &[7; 3900]);
     let (now, committed) = (Timestamp::from_millis(NOW), log.offsets().log_end);
     write(&log, 1, b"uncommitted");
@@ -231,8 +237,8 @@ async fn a_snapshot_that_a_truncation_may_remove_lets_no_segment_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_corrupt_snapshot_lets_no_segment_go() {
-    let (world, manager, log) = with_many_producers(CLASSES[0], segments_of(4000)).await;
+async fn a_corrupt_snapshot_allows_no_segment_deletion() {
+    let (world, manager, log) = with_many_producers(DURABILITIES[0], segments_of(4000)).await;
     write_until_snapshot(&manager, &log).await;
     write(&log, 1, b"value");
     manager.checkpoint().await.unwrap();
@@ -253,7 +259,7 @@ async fn a_corrupt_snapshot_lets_no_segment_go() {
 async fn many_segments_are_deleted_in_several_commits() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
-    let log = manager.create(key("t", 0), CLASSES[0], segments_of(100));
+    let log = manager.create(key("t", 0), DURABILITIES[0], segments_of(100));
     let log = log.unwrap();
     for _ in 0..300 {
         write(&log, 1, b"value");
@@ -275,7 +281,7 @@ async fn a_reset_leaves_the_freeing_of_large_segments_to_the_remover() {
         ..options()
     };
     let (manager, _) = world.open_with(options).await;
-    let log = manager.create(key("t", 0), CLASSES[0], segments_of(1 << 30));
+    let log = manager.create(key("t", 0), DURABILITIES[0], segments_of(1 << 30));
     let log = log.unwrap();
     write(&log, 1, &[7; 50_000]);
     log.reset(Offset::new(7)).await.unwrap();
@@ -288,7 +294,7 @@ async fn a_reset_leaves_the_freeing_of_large_segments_to_the_remover() {
 async fn a_start_reads_the_journal_ahead_and_little_of_each_closed_segment() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
-    let log = manager.create(key("t", 0), CLASSES[0], segments_of(400_000));
+    let log = manager.create(key("t", 0), DURABILITIES[0], segments_of(400_000));
     let log = log.unwrap();
     for n in 0..400 {
         manager.wait_for_journal_space().await;
@@ -308,7 +314,7 @@ async fn a_start_reads_the_journal_ahead_and_little_of_each_closed_segment() {
 async fn a_replay_of_small_batches_takes_far_fewer_reads_than_blocks() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
-    let log = manager.create(key("t", 0), CLASSES[0], segments_of(1 << 30));
+    let log = manager.create(key("t", 0), DURABILITIES[0], segments_of(1 << 30));
     let log = log.unwrap();
     for _ in 0..4000 {
         manager.wait_for_journal_space().await;
@@ -326,7 +332,7 @@ async fn a_replay_reads_ahead_through_small_batches_and_skips_large_ones() {
     for (value_bytes, count, is_read_ahead) in [(60_000, 100, true), (400_000, 15, false)] {
         let world = SimWorld::new();
         let (manager, _) = world.open().await;
-        let log = manager.create(key("t", 0), CLASSES[0], segments_of(1 << 30));
+        let log = manager.create(key("t", 0), DURABILITIES[0], segments_of(1 << 30));
         let log = log.unwrap();
         for _ in 0..count {
             manager.wait_for_journal_space().await;
@@ -343,14 +349,14 @@ async fn a_replay_reads_ahead_through_small_batches_and_skips_large_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_checkpoint_shows_as_a_shortage_of_room_before_the_journal_is_full() {
+async fn a_slow_checkpoint_is_reported_as_low_journal_space_before_the_journal_is_full() {
     let world = SimWorld::new();
     let options = LogManagerOptions {
         checkpoint_bytes: 32 << 10,
         ..options()
     };
     let (manager, _) = world.open_with(options).await;
-    let log = manager.create(key("t", 0), CLASSES[0], segments_of(1 << 30));
+    let log = manager.create(key("t", 0), DURABILITIES[0], segments_of(1 << 30));
     let log = log.unwrap();
     let commit = async || {
         write(&log, 1, &[7; 8000]);
@@ -360,17 +366,17 @@ async fn a_slow_checkpoint_shows_as_a_shortage_of_room_before_the_journal_is_ful
     };
     for _ in 0..100 {
         commit().await;
-        assert!(!log.is_journal_short_of_room());
+        assert!(!log.is_journal_low_on_space());
     }
     let hung = world.disk.inject("*.log", Fault::HungSync);
-    while !log.is_journal_short_of_room() {
+    while !log.is_journal_low_on_space() {
         assert!(log.size_bytes() < 2 << 20);
         commit().await;
     }
     commit().await;
     world.disk.heal(hung);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert!(!log.is_journal_short_of_room());
+    assert!(!log.is_journal_low_on_space());
 }
 
 #[tokio::test]
@@ -382,7 +388,7 @@ async fn logs_that_are_recovered_in_parallel_keep_their_records_through_the_next
         logs.iter().map(|log| read_all(log)).collect::<Vec<_>>()
     };
     for partition in 0..40 {
-        let log = manager.create(key("t", partition), CLASSES[0], segments_of(1024));
+        let log = manager.create(key("t", partition), DURABILITIES[0], segments_of(1024));
         let log = log.unwrap();
         // The first log has enough segments for several threads.
         for n in 0..if partition == 0 { 60 } else { 3 } {

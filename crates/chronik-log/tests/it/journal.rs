@@ -26,7 +26,7 @@ impl DurableListener for Listener {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_window_of_many_partitions_costs_one_sync_and_tells_the_listener_once() {
+async fn a_group_commit_of_many_partitions_costs_one_sync_and_notifies_the_listener_once() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
     let listener = Arc::new(Listener::default());
@@ -55,13 +55,13 @@ async fn a_window_of_many_partitions_costs_one_sync_and_tells_the_listener_once(
     assert_eq!(
         world.disk.counters("*").syncs - marks() - before,
         2,
-        "one frame covers the window, then rest"
+        "one frame marks the group commit as durable, then the journal is idle"
     );
     assert_eq!(marks() - marks_before, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_journal_smaller_than_what_passes_through_it_is_recycled() {
+async fn journal_files_are_recycled_when_the_appends_exceed_their_size() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
     let logs: Vec<_> = (0..3)
@@ -106,8 +106,8 @@ async fn a_hole_below_durable_up_to_takes_the_logs_concerned_offline_and_no_othe
         })
         .collect();
     // Three group commits: of all logs, of log 0 (corrupted below), and of logs 0 and 1. Log 2 has no later record.
-    for window in [vec![0, 1, 2], vec![0], vec![0, 1]] {
-        for n in window {
+    for group_commit in [vec![0, 1, 2], vec![0], vec![0, 1]] {
+        for n in group_commit {
             write(&logs[n], 1, b"value");
         }
         manager.flush().await;
@@ -146,7 +146,7 @@ async fn a_hole_below_durable_up_to_takes_the_logs_concerned_offline_and_no_othe
 }
 
 #[tokio::test(start_paused = true)]
-async fn damage_in_the_last_window_is_a_torn_tail() {
+async fn damage_in_the_last_group_commit_is_a_torn_tail() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
     let log = manager
@@ -213,7 +213,7 @@ async fn five_requests_in_flight_share_one_sync() {
     let (mut in_flight, mut before) = (VecDeque::new(), 0);
     for sent in 0..2_500 {
         if sent == 2_000 {
-            before = manager.stats().windows;
+            before = manager.stats().journal_commits;
         }
         if in_flight.len() == 5 {
             log.durable(in_flight.pop_front().unwrap()).await;
@@ -221,8 +221,11 @@ async fn five_requests_in_flight_share_one_sync() {
         tokio::time::sleep(Duration::from_millis(1)).await;
         in_flight.push_back(write(&log, 1, b"x").last_offset.next());
     }
-    let windows = manager.stats().windows - before;
-    assert!(windows <= 125, "{windows} syncs for 500 appends");
+    let journal_commits = manager.stats().journal_commits - before;
+    assert!(
+        journal_commits <= 125,
+        "{journal_commits} syncs for 500 appends"
+    );
 }
 
 #[tokio::test(start_paused = true)]

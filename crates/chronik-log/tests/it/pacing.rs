@@ -55,7 +55,7 @@ async fn in_a_checkpoint(world: &SimWorld) -> (LogManager, Vec<Arc<PartitionLog>
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_meets_few_syncs_and_the_checkpoint_ends_within_half_an_interval() {
+async fn a_commit_overlaps_few_syncs_and_the_checkpoint_ends_within_half_an_interval() {
     let world = SimWorld::new();
     let (manager, logs) = in_a_checkpoint(&world).await;
     let before = manager.stats();
@@ -107,7 +107,11 @@ async fn retention_syncs_only_the_log_that_it_waits_for() {
     let world = SimWorld::new();
     let (manager, logs) = in_a_checkpoint(&world).await;
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(manager.stats().checkpoints, 4, "it ends when the load does");
+    assert_eq!(
+        manager.stats().checkpoints,
+        4,
+        "the checkpoint finishes once the load ends"
+    );
     for log in &logs {
         write_one(&manager, log).await;
     }

@@ -30,10 +30,13 @@ impl PausedDisk {
     /// Pauses the next reader for which no pause is queued yet. Returns a receiver that completes when the reader is
     /// paused, and a sender that resumes the reader.
     pub(crate) fn hold_next(&self) -> (oneshot::Receiver<()>, mpsc::Sender<()>) {
-        let (came, comes) = oneshot::channel();
-        let (go_on, goes_on) = mpsc::channel();
-        self.holds.lock().unwrap().push_back((came, goes_on));
-        (comes, go_on)
+        let (notify_paused, paused) = oneshot::channel();
+        let (resume, resumed) = mpsc::channel();
+        self.holds
+            .lock()
+            .unwrap()
+            .push_back((notify_paused, resumed));
+        (paused, resume)
     }
 }
 
@@ -42,9 +45,9 @@ impl Disk for PausedDisk {
         let extension = self.extension.unwrap_or("index");
         if path.extension().is_some_and(|found| found == extension) && mode == OpenMode::Read {
             let held = self.holds.lock().unwrap().pop_front();
-            if let Some((came, go_on)) = held {
-                came.send(()).unwrap();
-                go_on.recv().unwrap();
+            if let Some((notify_paused, resume)) = held {
+                notify_paused.send(()).unwrap();
+                resume.recv().unwrap();
             }
         }
         self.inner.open(path, mode)

@@ -35,15 +35,15 @@ async fn log_of(sizes: &[usize]) -> (SimWorld, LogManager, Arc<PartitionLog>) {
     (world, manager, log)
 }
 
-fn lend_all(log: &PartitionLog) -> Option<FileRegion> {
+fn whole_region(log: &PartitionLog) -> Option<FileRegion> {
     log.read_zero_copy(Offset::ZERO, ALL, log.offsets().log_end)
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loan_has_what_a_read_returns() {
+async fn a_region_has_the_same_bytes_as_a_regular_read() {
     let sizes = [[10; 600].as_slice(), &[40_000, 1, 3000, 700, 9000]].concat();
     let (_world, _manager, log) = log_of(&sizes.repeat(5)).await;
-    let (end, mut lent) = (log.offsets().log_end, 0);
+    let (end, mut zero_copy_reads) = (log.offsets().log_end, 0);
     for from in (0..end.get()).step_by(101).map(Offset::new) {
         for (bytes_max, records) in [(70_000, 9000), (200_000, 9000), (ALL, 1301), (ALL, 9000)] {
             let (mut from, upto) = (from, from.plus(records).min(end));
@@ -57,7 +57,7 @@ async fn a_loan_has_what_a_read_returns() {
                             region.clone().read(ALL).unwrap() == read.batches,
                             "{from} to {upto}"
                         );
-                        lent += 1;
+                        zero_copy_reads += 1;
                     }
                     None => assert!(is_first || read.batches.len() < 64 << 10, "{from}"),
                 }
@@ -65,11 +65,11 @@ async fn a_loan_has_what_a_read_returns() {
             }
         }
     }
-    assert!(lent > 100, "{lent}");
+    assert!(zero_copy_reads > 100, "{zero_copy_reads}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn loans_follow_each_other_and_only_headers_are_read_for_them() {
+async fn consecutive_regions_are_contiguous_and_read_only_batch_headers() {
     let (world, _manager, log) = log_of(&[10_000; 20]).await;
     let read_zero_copy = |n: i64| log.read_zero_copy(Offset::new(n * 10), 110_000, Offset::new(40));
     let regions = [0, 1, 2, 3].map(|n| read_zero_copy(n).unwrap());
@@ -79,7 +79,7 @@ async fn loans_follow_each_other_and_only_headers_are_read_for_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loan_ends_before_a_damaged_header_and_needs_memory() {
+async fn a_region_ends_before_a_corrupt_header_and_needs_the_page_cache() {
     // The corrupt byte is in the base offset, the length or the magic byte.
     for byte in [2, 8, 16] {
         let (world, manager, log) = log_of(&[10_000; 10]).await;
@@ -88,18 +88,18 @@ async fn a_loan_ends_before_a_damaged_header_and_needs_memory() {
         let half = log.size_bytes() / 2;
         assert!(world.disk.flip_bit(Path::new(SEGMENT), half + byte, 0));
         read_file(&world.disk, Path::new(SEGMENT));
-        assert_eq!(lend_all(&log).unwrap().len() as u64, half);
+        assert_eq!(whole_region(&log).unwrap().len() as u64, half);
         assert!(
             log.read_zero_copy(Offset::new(10), ALL, Offset::new(20))
                 .is_none()
         );
         world.disk.evict("*.log");
-        assert!(lend_all(&log).is_none());
+        assert!(whole_region(&log).is_none());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_truncation_makes_a_loan_void_if_it_reaches_it() {
+async fn a_truncation_invalidates_a_region_that_it_overlaps() {
     let (_world, _manager, log) = log_of(&[10_000; 10]).await;
     let mut region = log
         .read_zero_copy(Offset::ZERO, ALL, Offset::new(18))
@@ -109,12 +109,12 @@ async fn a_truncation_makes_a_loan_void_if_it_reaches_it() {
     log.truncate(Offset::new(16)).await.unwrap();
     write(&log, 2, &[99; 10_000]);
     assert!(!region.is_valid() && region.read(ALL).is_err());
-    assert!(lend_all(&log).unwrap().read(ALL).unwrap() == read_all(&log));
+    assert!(whole_region(&log).unwrap().read(ALL).unwrap() == read_all(&log));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deleted_file_waits_for_its_own_loans_but_not_for_ever() {
-    for is_given_back in [true, false] {
+async fn the_removal_of_a_file_waits_for_its_regions_for_a_limited_time() {
+    for is_dropped in [true, false] {
         let (world, manager, log) = log_of(&[10_000; 30]).await;
         let files = log.segments().into_iter().map(|segment| {
             let path = format!("/data/t-0/{:020}.log", segment.base_offset.get());
@@ -122,13 +122,13 @@ async fn a_deleted_file_waits_for_its_own_loans_but_not_for_ever() {
         });
         let files: Vec<_> = files.collect();
         let is_cut = |n: usize| files[n].len().unwrap() == 16 << 10;
-        let mut region = lend_all(&log).unwrap();
-        drop(lend_all(&log));
+        let mut region = whole_region(&log).unwrap();
+        drop(whole_region(&log));
         let key = log.key();
         manager.delete(key.topic_id, key.partition).await.unwrap();
         sleep(Duration::from_secs(1)).await;
         assert!(region.read(ALL).is_ok() && is_cut(1));
-        if is_given_back {
+        if is_dropped {
             drop(region);
             sleep(Duration::from_secs(1)).await;
         } else {
@@ -140,24 +140,24 @@ async fn a_deleted_file_waits_for_its_own_loans_but_not_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn loans_take_an_eighth_as_many_descriptors_as_logs() {
+async fn regions_are_limited_to_an_eighth_of_the_open_file_limit() {
     let (_world, _manager, log) = log_of(&[40_000]).await;
-    let mut regions: Vec<_> = (0..5000).map_while(|_| lend_all(&log)).collect();
+    let mut regions: Vec<_> = (0..5000).map_while(|_| whole_region(&log)).collect();
     assert_eq!(regions.len(), options().open_files_max / 8);
     regions.pop();
-    assert!(lend_all(&log).is_some());
+    assert!(whole_region(&log).is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_loan_ends_in_a_tail_that_recovery_cuts_without_care() {
+async fn no_region_ends_in_a_short_tail_that_recovery_may_truncate_in_place() {
     let (_world, manager, log) = log_of(&[40_000]).await;
     log.set_durability(Durability::QuorumFsync).await.unwrap();
     manager.checkpoint().await.unwrap();
-    assert!(lend_all(&log).is_some());
+    assert!(whole_region(&log).is_some());
     write(&log, 1, b"value");
-    assert!(lend_all(&log).is_none());
+    assert!(whole_region(&log).is_none());
     write(&log, 256, &[1; 1024]);
-    assert!(lend_all(&log).is_some());
+    assert!(whole_region(&log).is_some());
 }
 
 /// Tests on real files and sockets: the log must not change bytes that were already passed to a socket.
@@ -202,30 +202,30 @@ mod in_a_socket {
         panic!("nothing is sent from the page cache")
     }
 
-    async fn assert_comes((mut client, sent): (TcpStream, Vec<u8>)) {
-        let mut came = Vec::new();
-        client.read_to_end(&mut came).await.unwrap();
-        assert!(came == sent);
+    async fn assert_received((mut client, sent): (TcpStream, Vec<u8>)) {
+        let mut received = Vec::new();
+        client.read_to_end(&mut received).await.unwrap();
+        assert!(received == sent);
     }
 
     #[tokio::test]
-    async fn records_outlive_a_truncation_and_others_in_their_place() {
+    async fn sent_records_are_unchanged_by_a_truncation_and_later_appends() {
         let (_dir, _manager, log) = one_record().await;
         let stays = read_all(&log);
         write(&log, 1, &[1; 70_000]);
         let region = (0..2).find_map(|_| {
             read_all(&log);
-            lend_all(&log)
+            whole_region(&log)
         });
         let sent = send(region.unwrap().place().0).await;
         log.truncate(Offset::new(1)).await.unwrap();
         assert_eq!(read_all(&log), stays);
         write(&log, 1, &[2; 70_000]);
-        assert_comes(sent).await;
+        assert_received(sent).await;
     }
 
     #[tokio::test]
-    async fn a_tail_outlives_the_recovery_that_cuts_it() {
+    async fn a_sent_tail_is_unchanged_by_the_recovery_that_truncates_it() {
         let (dir, manager, log) = one_record().await;
         let stays = read_all(&log);
         manager.close().await.unwrap();
@@ -237,6 +237,6 @@ mod in_a_socket {
         let sent = send(&*file).await;
         let _manager = open(dir.path()).await;
         assert_eq!(std::fs::read(path).unwrap(), stays);
-        assert_comes(sent).await;
+        assert_received(sent).await;
     }
 }

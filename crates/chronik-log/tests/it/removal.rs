@@ -12,10 +12,10 @@ use chronik_log::{
 use chronik_protocol::{BatchBuilder, BatchIter, Codec, ProducerStamp};
 use chronik_types::{Durability, Offset, Timestamp};
 
-use crate::compact::{Records, by_hand, clean, compacted, fill, keyed, records_of};
+use crate::compact::{Records, clean, compacted, fill, keyed, manual_cleaner, records_of};
 use crate::support::*;
 
-const CLASSES: [Durability; 2] = [Durability::QuorumFsync, Durability::QuorumMemory];
+const DURABILITIES: [Durability; 2] = [Durability::QuorumFsync, Durability::QuorumMemory];
 
 #[derive(Debug)]
 struct Replicated;
@@ -65,9 +65,11 @@ fn values_of(log: &PartitionLog, key: &str) -> Vec<Option<String>> {
 #[tokio::test(start_paused = true)]
 async fn an_expired_tombstone_stays_until_the_removal_offset_has_passed_it() {
     let (world, others) = (SimWorld::new(), Arc::new(Replicated));
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     manager.set_stable_offsets(Arc::<Replicated>::downgrade(&others));
-    let log = manager.create(key("t", 0), CLASSES[0], config(0)).unwrap();
+    let log = manager
+        .create(key("t", 0), DURABILITIES[0], config(0))
+        .unwrap();
     put(&log, "deleted", Some("value"));
     put(&log, "deleted", None);
     for offset in [0, 0, 1] {
@@ -86,15 +88,15 @@ async fn an_expired_tombstone_stays_until_the_removal_offset_has_passed_it() {
 
     manager.abort().await;
     world.disk.crash_losing_unsynced();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     assert_eq!(log_of(&manager).cleanup_offsets(), offsets);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_tombstone_expires_on_an_idle_log_after_a_restart() {
     let world = SimWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
-    let log = manager.create(key("t", 0), CLASSES[0], config(60_000));
+    let (manager, _) = world.open_with(manual_cleaner()).await;
+    let log = manager.create(key("t", 0), DURABILITIES[0], config(60_000));
     let log = log.unwrap();
     put(&log, "deleted", None);
     roll_and_clean(&manager, &log).await;
@@ -114,9 +116,9 @@ async fn a_log_is_compacted_but_keeps_its_tombstones_while_the_clock_is_not_trus
     let world = SimWorld::new();
     let env = world.env();
     world.make_dir().await;
-    let opened = LogManager::open(&env, Path::new(DIR), by_hand()).await;
+    let opened = LogManager::open(&env, Path::new(DIR), manual_cleaner()).await;
     let (manager, _) = opened.unwrap();
-    let log = manager.create(key("t", 0), CLASSES[0], config(60_000));
+    let log = manager.create(key("t", 0), DURABILITIES[0], config(60_000));
     let log = log.unwrap();
     put(&log, "early", None);
     roll_and_clean(&manager, &log).await;
@@ -170,9 +172,11 @@ fn markers(log: &PartitionLog) -> usize {
 #[tokio::test(start_paused = true)]
 async fn a_marker_stays_until_every_replica_has_compacted_its_data_away() {
     let (world, others) = (SimWorld::new(), Arc::new(Replicated));
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     manager.set_stable_offsets(Arc::<Replicated>::downgrade(&others));
-    let log = manager.create(key("t", 0), CLASSES[0], config(0)).unwrap();
+    let log = manager
+        .create(key("t", 0), DURABILITIES[0], config(0))
+        .unwrap();
     commit(&log, "superseded");
     commit(&log, "kept");
     roll_and_clean(&manager, &log).await;
@@ -194,12 +198,14 @@ async fn a_marker_stays_until_every_replica_has_compacted_its_data_away() {
 #[tokio::test(start_paused = true)]
 async fn a_marker_that_was_replicated_without_its_data_waits_for_the_end_of_the_log() {
     let (world, others) = (SimWorld::new(), Arc::new(Replicated));
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     manager.set_stable_offsets(Arc::<Replicated>::downgrade(&others));
-    let source = manager.create(key("source", 0), CLASSES[0], LogConfig::default());
+    let source = manager.create(key("source", 0), DURABILITIES[0], LogConfig::default());
     let (source, log) = (
         source.unwrap(),
-        manager.create(key("t", 0), CLASSES[0], config(0)).unwrap(),
+        manager
+            .create(key("t", 0), DURABILITIES[0], config(0))
+            .unwrap(),
     );
     roll_and_clean(&manager, &log).await;
     source.reset(log.offsets().log_end).await.unwrap();
@@ -231,10 +237,12 @@ async fn a_marker_that_was_replicated_without_its_data_waits_for_the_end_of_the_
 }
 
 /// A world whose log was compacted once, and the records of that log.
-async fn stale_log(class: Durability) -> (SimWorld, Records) {
+async fn stale_log(durability: Durability) -> (SimWorld, Records) {
     let world = SimWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
-    let log = manager.create(key("t", 0), class, compacted()).unwrap();
+    let (manager, _) = world.open_with(manual_cleaner()).await;
+    let log = manager
+        .create(key("t", 0), durability, compacted())
+        .unwrap();
     fill(&log, 40, &mut Records::new());
     manager.checkpoint().await.unwrap();
     clean(&manager).await.unwrap();
@@ -267,11 +275,11 @@ fn directories(world: &SimWorld, suffix: &str) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rebuild_that_is_given_up_keeps_the_log_that_it_does_not_go_on_with() {
-    let (before, old) = stale_log(CLASSES[0]).await;
+async fn an_abandoned_rebuild_keeps_the_unused_log_as_a_stray() {
+    let (before, old) = stale_log(DURABILITIES[0]).await;
     for (batches, removal, is_restored) in [(10, 0, true), (80, 9000, true), (80, 5, false)] {
         let world = before.copy().await;
-        let (manager, _) = world.open_with(by_hand()).await;
+        let (manager, _) = world.open_with(manual_cleaner()).await;
         let log = log_of(&manager);
         log.begin_rebuild().await.unwrap();
         log.set_removal_offset(Offset::new(removal)).await.unwrap();
@@ -283,7 +291,7 @@ async fn a_rebuild_that_is_given_up_keeps_the_log_that_it_does_not_go_on_with() 
         manager.abort().await;
         world.disk.crash_losing_unsynced();
 
-        let (manager, _) = world.open_with(by_hand()).await;
+        let (manager, _) = world.open_with(manual_cleaner()).await;
         let found = records_of(&read_all(&log_of(&manager)));
         assert_eq!(&found, if is_restored { &old } else { &new });
         assert_eq!(stale_directories(&world), 0);
@@ -296,12 +304,15 @@ async fn a_rebuild_that_is_given_up_keeps_the_log_that_it_does_not_go_on_with() 
 
 #[tokio::test(start_paused = true)]
 async fn a_crash_at_any_step_of_a_rebuild_leaves_the_old_log_or_the_complete_new_one() {
-    for (class, finishes) in CLASSES.into_iter().flat_map(|c| [(c, false), (c, true)]) {
-        let (before, old) = stale_log(class).await;
+    for (durability, finishes) in DURABILITIES
+        .into_iter()
+        .flat_map(|c| [(c, false), (c, true)])
+    {
+        let (before, old) = stale_log(durability).await;
         let new = Records::from([(0, ("new".to_owned(), None))]);
         for operations in 0.. {
             let world = before.copy().await;
-            let (manager, _) = world.open_with(by_hand()).await;
+            let (manager, _) = world.open_with(manual_cleaner()).await;
             let log = log_of(&manager);
             world.disk.crash_after_ops(operations);
             let has_ended = tokio::select! {
@@ -312,8 +323,8 @@ async fn a_crash_at_any_step_of_a_rebuild_leaves_the_old_log_or_the_complete_new
             manager.abort().await;
             world.disk.crash(&Rng::seeded(operations));
 
-            let case = format!("{class}, finishes: {finishes}, {operations} operations");
-            let (manager, report) = world.open_with(by_hand()).await;
+            let case = format!("{durability}, finishes: {finishes}, {operations} operations");
+            let (manager, report) = world.open_with(manual_cleaner()).await;
             assert_eq!(report.offline, [], "{case}");
             let log = log_of(&manager);
             let is_restored = log.restore_old_log().await.unwrap();
@@ -336,8 +347,8 @@ async fn a_crash_at_any_step_of_a_rebuild_leaves_the_old_log_or_the_complete_new
 
 #[tokio::test(start_paused = true)]
 async fn an_election_compares_the_old_log_of_a_rebuild_and_the_epoch_of_deleted_records() {
-    let (world, _) = stale_log(CLASSES[0]).await;
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (world, _) = stale_log(DURABILITIES[0]).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = log_of(&manager);
     let end = (log.latest_epoch(), log.offsets().log_end);
     assert!(end.0.is_some());
@@ -352,8 +363,8 @@ async fn an_election_compares_the_old_log_of_a_rebuild_and_the_epoch_of_deleted_
 
 #[tokio::test(start_paused = true)]
 async fn a_restored_log_takes_writes_and_a_deleted_one_leaves_no_old_log() {
-    let (world, mut records) = stale_log(CLASSES[0]).await;
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (world, mut records) = stale_log(DURABILITIES[0]).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = log_of(&manager);
     let offsets = log.cleanup_offsets();
     log.begin_rebuild().await.unwrap();
@@ -366,7 +377,7 @@ async fn a_restored_log_takes_writes_and_a_deleted_one_leaves_no_old_log() {
     manager.abort().await;
     world.disk.crash_losing_unsynced();
 
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = log_of(&manager);
     assert_eq!(records_of(&read_all(&log)), records);
     log.begin_rebuild().await.unwrap();

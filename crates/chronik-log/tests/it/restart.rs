@@ -12,7 +12,7 @@ use crate::support::*;
 const FSYNC: Durability = Durability::QuorumFsync;
 
 #[tokio::test]
-async fn what_was_durable_is_there_after_a_stop_without_closing() {
+async fn durable_records_survive_an_unclean_stop() {
     let (world, manager, log) = RealWorld::with_log(FSYNC, LogConfig::default()).await;
     for n in 0..50 {
         write(&log, 3, format!("value {n}").as_bytes());
@@ -46,7 +46,7 @@ async fn what_was_durable_is_there_after_a_stop_without_closing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_that_is_set_aside_keeps_its_records_whenever_the_power_goes() {
+async fn a_log_that_becomes_a_stray_keeps_its_records_through_a_power_cut_at_any_point() {
     let (key, dir) = (key("orders", 0), Path::new(DIR));
     for ops in 1.. {
         let world = SimWorld::new();
@@ -75,7 +75,7 @@ async fn a_log_that_is_set_aside_keeps_its_records_whenever_the_power_goes() {
             }
             None => {
                 let log = manager.get(key.topic_id, key.partition);
-                read_all(&log.expect("it is where it was")).to_vec()
+                read_all(&log.expect("the log was not moved")).to_vec()
             }
         };
         assert_eq!(found, records, "after {ops} operations");
@@ -87,17 +87,17 @@ async fn a_log_that_is_set_aside_keeps_its_records_whenever_the_power_goes() {
 }
 
 #[tokio::test]
-async fn the_life_that_closed_a_directory_is_told_to_the_next_start_and_to_no_later_one() {
+async fn only_the_next_start_reports_the_broker_epoch_of_a_clean_shutdown() {
     let world = RealWorld::new();
     let (manager, report) = world.open().await;
     assert_eq!(report.closed_with_broker_epoch, None);
-    let life = Some(BrokerEpoch::new(7));
-    manager.close_with_broker_epoch(life).await.unwrap();
+    let broker_epoch = Some(BrokerEpoch::new(7));
+    manager.close_with_broker_epoch(broker_epoch).await.unwrap();
 
     let (manager, report) = world.open().await;
     assert_eq!(
         (report.clean, report.closed_with_broker_epoch),
-        (true, life)
+        (true, broker_epoch)
     );
     // The manager is dropped without any write and without a clean shutdown.
     drop(manager);
@@ -115,7 +115,7 @@ async fn the_life_that_closed_a_directory_is_told_to_the_next_start_and_to_no_la
 }
 
 #[tokio::test]
-async fn a_range_is_whole_batches_below_the_end_asked_for() {
+async fn a_read_returns_whole_batches_below_the_requested_end() {
     let config = LogConfig {
         segment_bytes: 4096,
         index_interval_bytes: 256,
@@ -157,7 +157,7 @@ async fn a_range_is_whole_batches_below_the_end_asked_for() {
 }
 
 #[tokio::test]
-async fn behind_a_damaged_header_a_log_is_read_on_from_its_next_index_entry() {
+async fn reading_resumes_at_the_next_index_entry_after_a_corrupt_header() {
     let world = RealWorld::new();
     let (manager, _) = world.open().await;
     let config = LogConfig {
@@ -197,7 +197,7 @@ async fn behind_a_damaged_header_a_log_is_read_on_from_its_next_index_entry() {
 }
 
 #[tokio::test]
-async fn who_led_once_knows_the_epochs_of_later_leaders_after_a_crash() {
+async fn a_former_leader_keeps_the_epochs_of_later_leaders_after_a_crash() {
     let (world, manager, log) = RealWorld::with_log(FSYNC, LogConfig::default()).await;
     log.start_epoch(LeaderEpoch::new(1));
     for epoch in 1..4 {
@@ -255,7 +255,7 @@ async fn producers_and_epochs_survive_a_restart() {
 }
 
 #[tokio::test]
-async fn a_truncated_log_stays_truncated_and_a_reset_one_reset() {
+async fn a_truncation_and_a_reset_survive_a_restart() {
     let config = LogConfig {
         segment_bytes: 2048,
         ..LogConfig::default()
@@ -324,14 +324,14 @@ async fn a_deleted_topic_is_gone_and_its_name_can_be_taken_at_once() {
 }
 
 #[tokio::test]
-async fn a_log_in_memory_class_is_durable_at_once_and_scanned_after_a_stop() {
+async fn a_quorum_memory_log_is_durable_at_once_and_scanned_after_a_stop() {
     let in_memory = Durability::QuorumMemory;
     let (world, manager, log) = RealWorld::with_log(in_memory, LogConfig::default()).await;
     manager.flush().await;
-    let windows = manager.stats().windows;
+    let journal_commits = manager.stats().journal_commits;
     write(&log, 4, b"value");
     assert_eq!(log.offsets().durable_end, Offset::new(4));
-    assert_eq!(manager.stats().windows, windows);
+    assert_eq!(manager.stats().journal_commits, journal_commits);
     manager.checkpoint().await.unwrap();
     write(&log, 4, b"value");
     let before = read_all(&log);
@@ -442,7 +442,7 @@ async fn a_memory_log_keeps_every_segment_its_process_wrote() {
 }
 
 #[tokio::test]
-async fn retention_by_age_spares_records_that_tell_no_age_and_takes_old_ones() {
+async fn retention_by_age_keeps_new_records_without_timestamps_and_deletes_old_records() {
     let world = RealWorld::new();
     let (manager, _) = world.open().await;
     for (topic, timestamp, stays) in [("untimed", -1, true), ("old", 1_000, false)] {
@@ -509,11 +509,11 @@ async fn records_without_timestamps_age_by_their_files_time_after_a_restart() {
     let (_manager, log) = world.reopen().await;
     log.set_config(small);
     let end = log.offsets().log_end;
-    for (age, goes) in [(HOUR_MS, false), (HOUR_MS + 1, true)] {
+    for (age, is_deleted) in [(HOUR_MS, false), (HOUR_MS + 1, true)] {
         let now = i64::try_from(written.as_millis() as u64 + age).unwrap();
         let now = Timestamp::from_millis(now);
         let freed = log.apply_retention(now, end).await.unwrap().freed;
-        assert_eq!(freed > 0, goes, "{freed} bytes after {age} ms");
+        assert_eq!(freed > 0, is_deleted, "{freed} bytes after {age} ms");
     }
 }
 

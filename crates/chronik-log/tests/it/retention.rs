@@ -22,12 +22,12 @@ fn hourly() -> LogConfig {
 
 /// As in Kafka, a topic that gets no more writes eventually becomes empty.
 #[tokio::test]
-async fn the_active_segment_goes_too_once_a_checkpoint_has_covered_it() {
-    for class in [Durability::QuorumFsync, Durability::QuorumMemory] {
+async fn the_active_segment_is_deleted_too_once_a_checkpoint_has_covered_it() {
+    for durability in [Durability::QuorumFsync, Durability::QuorumMemory] {
         let world = RealWorld::new();
         let (manager, _) = world.open().await;
         let key = key("orders", 0);
-        let log = manager.create(key.clone(), class, hourly()).unwrap();
+        let log = manager.create(key.clone(), durability, hourly()).unwrap();
         for n in 0..3 {
             append(&log, batch(1, &[7; 400], THEN, Some((9, 0, n)))).unwrap();
         }
@@ -40,7 +40,7 @@ async fn the_active_segment_goes_too_once_a_checkpoint_has_covered_it() {
             wants_checkpoint: true,
             last: None,
         };
-        assert_eq!(closed, wants, "{class:?}");
+        assert_eq!(closed, wants, "{durability:?}");
         manager.checkpoint().await.unwrap();
         let gone = log.apply_retention(after(HOUR_MS + 1), end).await.unwrap();
         assert!(gone.freed > 1200 && !gone.wants_checkpoint, "{gone:?}");
@@ -62,7 +62,7 @@ async fn the_active_segment_goes_too_once_a_checkpoint_has_covered_it() {
 }
 
 #[tokio::test]
-async fn what_goes_next_is_told_before_it_goes() {
+async fn the_next_deletion_is_reported_in_advance() {
     let world = RealWorld::new();
     let (manager, _) = world.open().await;
     let config = LogConfig {
@@ -72,7 +72,7 @@ async fn what_goes_next_is_told_before_it_goes() {
     let log = manager
         .create(key("orders", 0), Durability::QuorumFsync, config.clone())
         .unwrap();
-    assert_eq!(log.next_deletion(), None, "there is nothing");
+    assert_eq!(log.next_deletion(), None, "the log is empty");
     for _ in 0..20 {
         append(&log, batch(1, &[7; 900], THEN, None)).unwrap();
     }
@@ -98,7 +98,7 @@ async fn what_goes_next_is_told_before_it_goes() {
 
 /// The age of such records counts from the last append to their segment, not from the segment's creation.
 #[tokio::test]
-async fn records_without_timestamps_stay_for_their_time_after_they_were_written() {
+async fn retention_of_records_without_timestamps_counts_from_the_last_append() {
     let world = RealWorld::new();
     let (manager, _) = world.open().await;
     let log = manager
@@ -156,7 +156,7 @@ async fn deleted_records_free_their_space_without_a_cleanup_policy() {
 }
 
 #[tokio::test]
-async fn local_retention_goes_by_whole_segments_and_a_start_inside_the_active_one_closes_it() {
+async fn local_retention_evicts_whole_segments_and_rolls_a_partly_evicted_active_one() {
     let world = RealWorld::new();
     let (manager, _) = world.open().await;
     let log = (manager.create(key("orders", 0), Durability::QuorumFsync, hourly())).unwrap();

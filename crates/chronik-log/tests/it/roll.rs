@@ -35,7 +35,7 @@ async fn cut_short(segment_jitter_ms: u64) -> Vec<i64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_segment_ends_before_its_time_by_a_random_part_of_the_jitter() {
+async fn a_segment_rolls_early_by_a_random_part_of_the_jitter() {
     assert_eq!(cut_short(0).await, [0; 8]);
     // A jitter above `segment.ms` is limited to `segment.ms`.
     for (jitter, limit) in [(10, 10), (u64::MAX, 20)] {
@@ -47,7 +47,7 @@ async fn a_segment_ends_before_its_time_by_a_random_part_of_the_jitter() {
 
 /// Only closed segments are compacted, so a segment is rolled as soon as it reaches `max.compaction.lag.ms`.
 #[tokio::test(start_paused = true)]
-async fn a_segment_ends_once_its_first_record_is_to_be_compacted() {
+async fn a_segment_rolls_once_its_first_record_reaches_the_max_compaction_lag() {
     for (cleanup_compact, greatest) in [(true, 10), (false, 20)] {
         let world = SimWorld::new();
         let (manager, _) = world.open().await;
@@ -65,7 +65,7 @@ async fn a_segment_ends_once_its_first_record_is_to_be_compacted() {
 /// An entry takes 8 bytes in the offset index and 12 in the time index. The time index gets an entry only when the
 /// timestamp has increased.
 #[tokio::test(start_paused = true)]
-async fn a_segment_ends_once_one_of_its_indexes_is_full() {
+async fn a_segment_rolls_once_one_of_its_indexes_is_full() {
     let config = LogConfig {
         segment_index_bytes: 80,
         // Every batch but a segment's first gets an entry.

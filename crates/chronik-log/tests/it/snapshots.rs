@@ -10,7 +10,7 @@ use chronik_log::{AppendError, LogConfig, LogError, LogManager, LogManagerOption
 use chronik_protocol::Codec;
 use chronik_types::{Durability, Offset};
 
-use crate::compact::{by_hand, clean, compacted, keyed};
+use crate::compact::{clean, compacted, keyed, manual_cleaner};
 use crate::paused_disk::PausedDisk;
 use crate::support::*;
 
@@ -94,7 +94,7 @@ async fn other_logs_commit_while_a_truncation_reads_and_a_deletion_ends_it() {
     let (log, other) = (create(&manager, "t", 2000), create(&manager, "u", 2000));
     fill(&manager, &log, 9).await;
     for (to, is_deleted) in [(7, false), (3, true)] {
-        let (reads, go_on) = disk.hold_next();
+        let (reads, resume) = disk.hold_next();
         let own = Arc::clone(&log);
         let truncation = tokio::spawn(async move { own.truncate(Offset::new(to)).await });
         reads.await.unwrap();
@@ -109,7 +109,7 @@ async fn other_logs_commit_while_a_truncation_reads_and_a_deletion_ends_it() {
             let key = log.key();
             manager.delete(key.topic_id, key.partition).await.unwrap();
         }
-        go_on.send(()).unwrap();
+        resume.send(()).unwrap();
         match truncation.await.unwrap() {
             Ok(end) => assert_eq!((end.get(), is_deleted), (to, false)),
             Err(error) => assert!(is_deleted && matches!(error, LogError::NotFound)),
@@ -203,7 +203,7 @@ async fn snapshots_that_are_larger_than_segments_take_no_more_space_than_the_log
 #[tokio::test(start_paused = true)]
 async fn a_compaction_removes_the_snapshots_of_the_segments_that_it_may_rewrite() {
     let world = SimWorld::new();
-    let (manager, _) = world.open_with(by_hand()).await;
+    let (manager, _) = world.open_with(manual_cleaner()).await;
     let log = manager.create(key("t", 0), Durability::QuorumFsync, compacted());
     let log = log.unwrap();
     for n in 0..100 {

@@ -57,12 +57,14 @@ impl RealWorld {
 
     /// A world with one log, `orders-0`.
     pub(crate) async fn with_log(
-        class: Durability,
+        durability: Durability,
         config: LogConfig,
     ) -> (Self, LogManager, Arc<PartitionLog>) {
         let world = Self::new();
         let (manager, _) = world.open().await;
-        let log = manager.create(key("orders", 0), class, config).unwrap();
+        let log = manager
+            .create(key("orders", 0), durability, config)
+            .unwrap();
         (world, manager, log)
     }
 
@@ -116,8 +118,8 @@ pub(crate) fn key(topic: &str, partition: i32) -> PartitionKey {
     key_of(topic, 1, partition)
 }
 
-pub(crate) fn key_of(topic: &str, life: u8, partition: i32) -> PartitionKey {
-    let mut id = [life; 16];
+pub(crate) fn key_of(topic: &str, generation: u8, partition: i32) -> PartitionKey {
+    let mut id = [generation; 16];
     for (to, from) in id.iter_mut().zip(topic.bytes()) {
         *to = from;
     }

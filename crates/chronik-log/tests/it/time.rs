@@ -90,7 +90,7 @@ async fn only_what_is_readable_is_found_whatever_the_order_of_timestamps() {
 
 /// With `LogAppendTime`, all records of a batch have the same timestamp. Kafka also returns the first record.
 #[tokio::test]
-async fn the_greatest_timestamp_is_that_of_its_batchs_first_record_if_the_broker_gave_it() {
+async fn with_log_append_time_the_max_timestamp_is_at_the_first_record_of_its_batch() {
     let config = LogConfig {
         timestamp_type: TimestampType::LogAppendTime,
         ..LogConfig::default()
@@ -104,7 +104,7 @@ async fn the_greatest_timestamp_is_that_of_its_batchs_first_record_if_the_broker
 
 /// The batches are as compaction leaves them: one has no records, and one lacks its first record.
 #[tokio::test]
-async fn a_timestamp_that_the_broker_gave_leads_to_the_first_record_that_is_left() {
+async fn a_search_by_log_append_time_finds_the_first_remaining_record() {
     const TIME: i64 = 1_700_000_000_000;
     let (_world, manager, log) = RealWorld::with_log(FSYNC, LogConfig::default()).await;
     let stamped = |base, codec: u8| {
@@ -134,7 +134,7 @@ async fn a_timestamp_that_the_broker_gave_leads_to_the_first_record_that_is_left
 }
 
 /// Returns a filled log whose readers can be paused.
-async fn holdable() -> (RealWorld, Arc<PausedDisk>, LogManager, Arc<PartitionLog>) {
+async fn pausable_log() -> (RealWorld, Arc<PausedDisk>, LogManager, Arc<PartitionLog>) {
     let world = RealWorld::new();
     let disk = Arc::new(PausedDisk::default());
     let opened = LogManager::open(&env(disk.clone()), world.path(), options()).await;
@@ -158,43 +158,43 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test]
-async fn others_append_while_a_search_by_timestamp_reads() {
-    let (_world, disk, _manager, log) = holdable().await;
-    let (comes, go_on) = disk.hold_next();
+async fn a_search_by_timestamp_does_not_block_appends() {
+    let (_world, disk, _manager, log) = pausable_log().await;
+    let (paused, resume) = disk.hold_next();
     let found = search(&log);
-    soon(comes).await.unwrap();
+    soon(paused).await.unwrap();
     let writer = Arc::clone(&log);
     let written = spawn_blocking(move || write(&writer, 3, b"some value"));
     assert_eq!(soon(written).await.unwrap().base_offset, Offset::new(300));
-    go_on.send(()).unwrap();
+    resume.send(()).unwrap();
     assert_eq!(soon(found).await.unwrap(), Some((60, 1200)));
 }
 
 #[tokio::test]
 async fn a_search_whose_segment_is_removed_finds_what_is_left() {
-    let (_world, disk, manager, log) = holdable().await;
+    let (_world, disk, manager, log) = pausable_log().await;
     manager.checkpoint().await.unwrap();
-    let (comes, go_on) = disk.hold_next();
+    let (paused, resume) = disk.hold_next();
     let found = search(&log);
-    soon(comes).await.unwrap();
+    soon(paused).await.unwrap();
     let start = log.segments()[1].base_offset;
     log.set_log_start(start).await.unwrap();
     assert_eq!(log.segments()[0].base_offset, start, "it is removed");
-    go_on.send(()).unwrap();
+    resume.send(()).unwrap();
     let first = (start.get(), time_of(start.get()));
     assert_eq!(soon(found).await.unwrap(), Some(first));
 }
 
 /// After three restarts, the search holds the log's lock until it finishes, so it cannot be overtaken again.
 #[tokio::test]
-async fn a_search_that_is_overtaken_again_and_again_has_an_end() {
-    let (_world, disk, _manager, log) = holdable().await;
+async fn a_search_finishes_even_if_the_log_start_keeps_moving() {
+    let (_world, disk, _manager, log) = pausable_log().await;
     let holds: Vec<_> = (0..3).map(|_| disk.hold_next()).collect();
     let found = search(&log);
-    for (start, (comes, go_on)) in (1..).zip(holds) {
-        soon(comes).await.unwrap();
+    for (start, (paused, resume)) in (1..).zip(holds) {
+        soon(paused).await.unwrap();
         log.set_log_start(Offset::new(start)).await.unwrap();
-        go_on.send(()).unwrap();
+        resume.send(()).unwrap();
     }
     assert_eq!(soon(found).await.unwrap(), Some((60, 1200)));
 }

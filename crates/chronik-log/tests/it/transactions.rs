@@ -10,7 +10,7 @@ use chronik_types::TransactionResult::{Abort, Commit};
 use chronik_types::TransactionVersion::{V1, V2};
 use chronik_types::{Offset, TransactionMarker};
 
-use crate::compact::{by_hand, compacted};
+use crate::compact::{compacted, manual_cleaner};
 use crate::support::{append, batch};
 use fixture::*;
 
@@ -76,7 +76,7 @@ async fn a_truncation_invalidates_every_guard() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_marker_of_the_second_protocol_fences_its_transaction_and_spares_the_next() {
+async fn a_v2_marker_fences_its_own_transaction_but_not_the_next() {
     let node = Node::new(LogConfig::default()).await;
     let late = node.guard(1, 4, V2);
     let gap = node.send((1, 4, 1), late);
@@ -146,7 +146,7 @@ async fn a_producer_with_an_open_transaction_never_expires() {
             producer_expiration_ms: 1000,
             ..MaintenanceOptions::default()
         },
-        ..by_hand()
+        ..manual_cleaner()
     };
     let node = Node::with_options(LogConfig::default(), options).await;
     node.write(1, "a", Commit);

@@ -29,7 +29,7 @@ fn dirty_log(manager: &LogManager) -> Arc<PartitionLog> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_compaction_tells_how_far_it_is_and_goes_on_at_the_rate_set_meanwhile() {
+async fn a_running_compaction_reports_its_progress_and_adopts_a_new_rate() {
     let world = SimWorld::new();
     let options = LogManagerOptions {
         cleaner_enable: false,
@@ -65,7 +65,7 @@ async fn a_compaction_tells_how_far_it_is_and_goes_on_at_the_rate_set_meanwhile(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shorter_backoff_counts_for_the_wait_under_way() {
+async fn a_shorter_cleaner_backoff_applies_to_the_current_wait() {
     let world = SimWorld::new();
     let upkeep = MaintenanceOptions {
         cleaner_backoff: Duration::from_secs(24 * 3600),
@@ -88,7 +88,7 @@ async fn a_shorter_backoff_counts_for_the_wait_under_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_producer_is_forgotten_after_the_time_that_counts_now() {
+async fn an_idle_producer_expires_by_the_current_expiration_setting() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
     let log = manager

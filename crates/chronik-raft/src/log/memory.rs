@@ -45,7 +45,7 @@ impl Memory {
     }
 
     /// Whether the entry with this id is in the log, or its index has been purged.
-    pub(crate) fn has_had(&self, id: LogId) -> bool {
+    pub(crate) fn contains_or_purged(&self, id: LogId) -> bool {
         self.purged.is_some_and(|purged| purged.index >= id.index)
             || self
                 .select(&(id.index..=id.index))

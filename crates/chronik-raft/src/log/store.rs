@@ -103,7 +103,7 @@ impl LogStore {
     /// entry at that index, its entries are discarded: the power was cut before they were purged, and the committed
     /// ones are in the snapshot. Votes are not in the snapshot, but a vote is durable before any snapshot of its term.
     /// So a log whose vote is older than the snapshot has lost data, and is rejected.
-    pub(crate) async fn go_on_behind(
+    pub(crate) async fn continue_after_snapshot(
         &mut self,
         dir: &Path,
         snapshot: Option<LogId>,
@@ -113,7 +113,11 @@ impl LogStore {
         };
         let (vote, purged, is_old) = {
             let memory = self.memory();
-            (memory.vote, memory.purged, !memory.has_had(snapshot))
+            (
+                memory.vote,
+                memory.purged,
+                !memory.contains_or_purged(snapshot),
+            )
         };
         let term = vote.map_or(0, |vote| vote.leader_id.term);
         if term < term_of(&snapshot) {

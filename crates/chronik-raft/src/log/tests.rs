@@ -59,7 +59,7 @@ async fn open(disk: &SimDisk, segment_bytes: u64) -> Result<LogStore, RaftStartE
 }
 
 /// Opens a log whose node sends its exit code to the returned channel instead of ending the process.
-async fn open_listening_for_the_end(
+async fn open_with_exit_channel(
     disk: &SimDisk,
 ) -> (LogStore, UnboundedReceiver<chronik_io::ExitCode>) {
     let (ended, code) = tokio::sync::mpsc::unbounded_channel();
@@ -233,7 +233,7 @@ async fn damage_before_a_later_batch_is_reported_and_not_taken_for_a_torn_tail()
 #[tokio::test(start_paused = true)]
 async fn a_failed_sync_ends_the_process_with_the_storage_code() {
     let disk = disk();
-    let (mut log, mut code) = open_listening_for_the_end(&disk).await;
+    let (mut log, mut code) = open_with_exit_channel(&disk).await;
     disk.inject("*", chronik_io::fs::sim::Fault::SyncError);
     log.append([entry(1, 0)], IOFlushed::noop())
         .await
@@ -244,7 +244,7 @@ async fn a_failed_sync_ends_the_process_with_the_storage_code() {
 #[tokio::test(start_paused = true)]
 async fn what_a_failed_sync_left_in_the_page_cache_is_written_again_before_anything_follows() {
     let disk = disk();
-    let (mut log, mut code) = open_listening_for_the_end(&disk).await;
+    let (mut log, mut code) = open_with_exit_channel(&disk).await;
     log.blocking_append([entry(1, 0)]).await.expect("durable");
     disk.inject_times("*", chronik_io::fs::sim::Fault::SyncError, 1);
     log.append([entry(1, 1)], IOFlushed::noop())

@@ -80,7 +80,7 @@ struct State {
 
 /// A batch that is being collected from commands.
 #[derive(Default)]
-struct Gathered {
+struct PendingBatch {
     body: Writer,
     max_index: Option<u64>,
     purge: bool,
@@ -130,7 +130,7 @@ impl LogWriter {
 
     async fn serve(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         while let Some(command) = commands.recv().await {
-            let (mut gathered, durable) = (Gathered::default(), self.state);
+            let (mut gathered, durable) = (PendingBatch::default(), self.state);
             self.gather(command, &mut gathered);
             while let Ok(command) = commands.try_recv() {
                 self.gather(command, &mut gathered);
@@ -153,7 +153,7 @@ impl LogWriter {
         }
     }
 
-    fn gather(&mut self, command: Command, gathered: &mut Gathered) {
+    fn gather(&mut self, command: Command, gathered: &mut PendingBatch) {
         let body = &mut gathered.body;
         match command {
             Command::Vote(vote, done) => {
@@ -201,7 +201,7 @@ impl LogWriter {
     }
 
     /// Writes and syncs the batch. `durable` is the state before this batch.
-    async fn write(&mut self, gathered: &mut Gathered, durable: State) -> std::io::Result<()> {
+    async fn write(&mut self, gathered: &mut PendingBatch, durable: State) -> std::io::Result<()> {
         if self.committed_is_new {
             self.committed_is_new = false;
             Item::Committed(self.state.committed).write(&mut gathered.body);
@@ -315,7 +315,7 @@ impl LogWriter {
         Ok(true)
     }
 
-    fn finish(&mut self, gathered: Gathered) {
+    fn finish(&mut self, gathered: PendingBatch) {
         assert!(
             gathered.body.bytes.is_empty() && !self.committed_is_new,
             "a batch of the metadata log is acknowledged before it is written"

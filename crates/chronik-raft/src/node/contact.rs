@@ -19,12 +19,12 @@ pub(super) struct Contact {
     /// The last other node that sent a message as the leader, and when.
     other: Option<(Member, Instant)>,
     /// Empty unless this node is the leader.
-    members: BTreeMap<Member, Track>,
+    members: BTreeMap<Member, CatchUpState>,
 }
 
 /// The leader's record of when a member was caught up.
 #[derive(Clone, Copy, Debug)]
-struct Track {
+struct CatchUpState {
     caught_up: Option<Instant>,
     /// A time, and the leader's log end at that time. A member that reaches this log end counts as caught up at that
     /// time.
@@ -33,7 +33,7 @@ struct Track {
 
 /// A member's progress, as openraft reports it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sight {
+pub(super) struct MemberSample {
     /// The last entry that the member is known to have.
     pub(super) matched: Option<u64>,
     /// When the leader sent the last request that the member responded to.
@@ -61,20 +61,20 @@ impl Contact {
     }
 
     /// Updates the members on the leader, and forgets those not listed. `last` is the leader's last entry.
-    pub(super) fn look(
+    pub(super) fn update(
         &mut self,
         now: Instant,
         last: Option<u64>,
-        members: impl Iterator<Item = (Member, Sight)>,
+        members: impl Iterator<Item = (Member, MemberSample)>,
     ) {
         let before = std::mem::take(&mut self.members);
         self.members = members
-            .map(|(member, sight)| {
-                let track = before.get(&member).copied().unwrap_or(Track {
+            .map(|(member, sample)| {
+                let track = before.get(&member).copied().unwrap_or(CatchUpState {
                     caught_up: None,
                     goal: (now, last),
                 });
-                (member, track.after(now, last, sight))
+                (member, track.after(now, last, sample))
             })
             .collect_btree();
     }
@@ -88,15 +88,15 @@ impl Contact {
     }
 }
 
-impl Track {
-    fn after(self, now: Instant, last: Option<u64>, sight: Sight) -> Self {
-        let reached = |end: Option<u64>| sight.matched.is_some() && sight.matched >= end;
+impl CatchUpState {
+    fn after(self, now: Instant, last: Option<u64>, sample: MemberSample) -> Self {
+        let reached = |end: Option<u64>| sample.matched.is_some() && sample.matched >= end;
         let seen = if reached(last) {
             // The member had the whole log at its last response.
-            sight.heard
+            sample.heard
         } else if reached(self.goal.1) {
             // The caught-up time is never later than the member's last response.
-            sight.heard.min(Some(self.goal.0))
+            sample.heard.min(Some(self.goal.0))
         } else {
             None
         };
@@ -120,59 +120,59 @@ mod tests {
 
     /// Each sample has the time, the leader's last entry, the member's last entry, and the time of the member's last
     /// response.
-    fn caught_up(looks: &[(u64, u64, Option<u64>, u64)]) -> Option<Instant> {
+    fn caught_up(samples: &[(u64, u64, Option<u64>, u64)]) -> Option<Instant> {
         let mut contact = Contact::default();
         let member = Member::from(2);
-        for (now, last, matched, heard) in looks {
-            let sight = Sight {
+        for (now, last, matched, heard) in samples {
+            let sample = MemberSample {
                 matched: *matched,
                 heard: Some(at(*heard)),
             };
-            contact.look(at(*now), Some(*last), [(member, sight)].into_iter());
+            contact.update(at(*now), Some(*last), [(member, sample)].into_iter());
         }
         contact.caught_up(&member)
     }
 
     #[test]
-    fn a_member_that_has_everything_is_caught_up_as_long_as_it_answers() {
+    fn a_member_with_the_whole_log_is_caught_up_as_long_as_it_responds() {
         assert_eq!(caught_up(&[(1, 5, Some(5), 1)]), Some(at(1)));
         assert_eq!(
             caught_up(&[(1, 5, Some(5), 1), (9, 5, Some(5), 2)]),
             Some(at(2)),
-            "it fell silent at 2"
+            "the member last responded at second 2"
         );
     }
 
     #[test]
     fn a_member_that_keeps_up_with_much_writing_was_caught_up_a_moment_ago() {
-        let looks = [
+        let samples = [
             (1, 10, Some(5), 1),
             (2, 20, Some(10), 2),
             (3, 30, Some(20), 3),
             (4, 40, Some(30), 4),
         ];
-        assert_eq!(caught_up(&looks), Some(at(3)));
+        assert_eq!(caught_up(&samples), Some(at(3)));
     }
 
     #[test]
     fn a_member_that_stays_behind_was_caught_up_long_ago_or_never() {
         assert_eq!(caught_up(&[(1, 5, None, 1), (2, 6, None, 2)]), None);
-        let looks = [
+        let samples = [
             (1, 5, Some(5), 1),
             (2, 10, Some(6), 2),
             (50, 99, Some(7), 50),
         ];
-        assert_eq!(caught_up(&looks), Some(at(1)));
+        assert_eq!(caught_up(&samples), Some(at(1)));
     }
 
     #[test]
-    fn a_new_leadership_knows_nothing_of_the_last_one() {
+    fn losing_the_leadership_clears_member_progress_but_keeps_the_contact_times() {
         let mut contact = Contact::default();
-        let sight = Sight {
+        let sample = MemberSample {
             matched: Some(1),
             heard: Some(at(1)),
         };
-        contact.look(at(1), Some(1), [(Member::from(2), sight)].into_iter());
+        contact.update(at(1), Some(1), [(Member::from(2), sample)].into_iter());
         contact.heard_leader(Member::from(2), at(2));
         contact.heard_quorum(at(4));
         contact.heard_quorum(at(3));

@@ -135,7 +135,7 @@ impl RaftNode {
             return Ok(());
         }
         self.log_fork(from);
-        Err(RpcError::OtherHistory)
+        Err(RpcError::DivergedHistory)
     }
 
     /// Rejects a candidate that lacks entries that a third node has committed. This prevents a fork as long as that
@@ -160,7 +160,7 @@ impl RaftNode {
         if histories.withhold(end, now, self.inner.timing.election_max) {
             tracing::warn!(event = "vote_withheld", %member, "not voting for a node that lacks metadata which that member has committed. If no controller is elected, the voters are older copies: stop that member, and see \"Two histories\" in docs/recovery.md");
         }
-        Err(RpcError::OtherHistory)
+        Err(RpcError::DivergedHistory)
     }
 
     /// Requests the voters' histories while this node has no leader. A single node runs no timer for this.

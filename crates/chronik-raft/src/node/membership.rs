@@ -81,8 +81,10 @@ impl RaftNode {
         Box::pin(async move {
             let before = *self.inner.leadership.borrow();
             let members = self.metrics().members;
-            let heirs = members.iter().filter(|m| m.voter && m.member != leader);
-            let rank = heirs.map(|m| m.member).take_while(|m| *m < self.member());
+            let other_voters = members.iter().filter(|m| m.voter && m.member != leader);
+            let rank = other_voters
+                .map(|m| m.member)
+                .take_while(|m| *m < self.member());
             let rank = u32::try_from(rank.count()).unwrap_or(u32::MAX);
             let is_voter = members.iter().any(|m| m.voter && m.member == self.member());
             if before.leader != Some(leader) || !is_voter {

@@ -147,7 +147,7 @@ async fn a_restart_from_the_log_gives_the_same_image() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_from_a_snapshot_and_the_log_behind_it_gives_the_same_image() {
+async fn a_restart_from_a_snapshot_and_the_later_entries_gives_the_same_image() {
     let disk = disk();
     let node = start(&disk).await;
     node.initialize(alone()).await.expect("initialises");
@@ -171,7 +171,7 @@ async fn a_restart_from_a_snapshot_and_the_log_behind_it_gives_the_same_image() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_that_has_forgotten_its_vote_is_refused_with_what_to_do() {
+async fn a_log_that_has_lost_its_vote_is_rejected_with_instructions() {
     let disk = disk();
     let world = env(&disk, no_exit());
     let opened = LogStore::open(&world, dir(), 1 << 20).await;
@@ -218,32 +218,35 @@ async fn a_hung_sync_is_reported_as_the_step_persist() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_whose_log_lacks_what_it_had_ends_and_says_what_to_do() {
+async fn a_node_that_lost_acknowledged_entries_exits_with_instructions() {
     let disk = disk();
-    let said = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let exits = Arc::new(std::sync::Mutex::new(Vec::new()));
     let exit = {
-        let said = Arc::clone(&said);
-        Exit::with(move |code, reason| said.lock().unwrap().push((code, reason.to_owned())))
+        let exits = Arc::clone(&exits);
+        Exit::with(move |code, reason| exits.lock().unwrap().push((code, reason.to_owned())))
     };
     let me = Member::from(1);
     let options = RaftOptions::new(env(&disk, exit), dir(), me, Arc::new(NoTransport));
     let node = RaftNode::start(options).await.expect("starts");
     node.initialize(alone()).await.expect("initialises");
     let last = write(&node, 3).await.applied().expect("applied").get();
-    let told = |had| {
+    let report_loss = |had| {
         let envelope = Envelope {
             cluster_id: None,
             from: Member::from(2),
             to: me,
         };
-        let had = rpc::encode_forgotten(Some(&log_id(1, had)));
-        let answer = node.handle_rpc(RpcKind::Forgotten, envelope.seal(None, &had));
+        let had = rpc::encode_lost_entries(Some(&log_id(1, had)));
+        let answer = node.handle_rpc(RpcKind::LostEntries, envelope.seal(None, &had));
         tokio::time::timeout(std::time::Duration::from_secs(1), answer)
     };
-    assert!(told(last).await.is_ok());
-    assert!(said.lock().unwrap().is_empty());
-    assert!(told(last + 1).await.is_err(), "it answers nothing more");
-    let (code, reason) = said.lock().unwrap().pop().expect("it ends");
+    assert!(report_loss(last).await.is_ok());
+    assert!(exits.lock().unwrap().is_empty());
+    assert!(
+        report_loss(last + 1).await.is_err(),
+        "the node exits without responding"
+    );
+    let (code, reason) = exits.lock().unwrap().pop().expect("it ends");
     assert_eq!(code, ExitCode::DataDirectory);
     let ends = format!(
         "ends at entry {last}, but this node had acknowledged entry {}",
@@ -272,7 +275,7 @@ enum Loss {
 }
 
 impl Loss {
-    fn strikes(self, from: Member, to: Member, kind: RpcKind) -> bool {
+    fn drops(self, from: Member, to: Member, kind: RpcKind) -> bool {
         match self {
             Self::Everything(member) => [from, to].contains(&member),
             Self::Appends(member) => to == member && kind == RpcKind::Append,
@@ -290,14 +293,14 @@ impl Transport for Wire {
         message: Bytes,
     ) -> TransportFuture {
         let opened = Envelope::open(&message, to, None);
-        let (from, ..) = opened.expect("it is for whom it is sent to");
+        let (from, ..) = opened.expect("the request is addressed to its receiver");
         self.sent.send_modify(|sent| sent.push((from, kind)));
         let loss = *self.loss.lock().unwrap();
-        let is_lost = loss.is_some_and(|loss| loss.strikes(from, *to, kind));
+        let is_lost = loss.is_some_and(|loss| loss.drops(from, *to, kind));
         let node = self.nodes.lock().unwrap().get(to).cloned();
         let node = node.filter(|_| !is_lost);
         Box::pin(async move {
-            let gone = || TransportError::Unreachable("nobody is there".to_owned());
+            let gone = || TransportError::Unreachable("the member is unreachable".to_owned());
             let node = node.ok_or_else(gone)?;
             let answer = node.handle_rpc(kind, message).await;
             answer.map_err(|error| TransportError::Unreachable(error.to_string()))
@@ -324,7 +327,7 @@ async fn start_on(wire: &Arc<Wire>, disk: &SimDisk, id: u64) -> RaftNode {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sole_voter_that_was_restarted_keeps_in_touch_with_its_learner() {
+async fn a_restarted_sole_voter_sends_heartbeats_to_its_learner() {
     let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk()]);
     let leader = start_on(&wire, &disks[0], 1).await;
     leader.initialize(alone()).await.expect("initialises");
@@ -344,7 +347,7 @@ async fn a_sole_voter_that_was_restarted_keeps_in_touch_with_its_learner() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learner_gets_in_chunks_what_the_log_has_no_more() {
+async fn a_learner_gets_purged_entries_as_a_snapshot_in_chunks() {
     let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk()]);
     let leader = start_on(&wire, &disks[0], 1).await;
     leader.initialize(alone()).await.expect("initialises");

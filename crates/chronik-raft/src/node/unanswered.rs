@@ -22,12 +22,12 @@ use crate::reachability::{Reachability, Response};
 use crate::types::{Address, Member, TypeConfig};
 
 /// The number of leases without a majority's response after which the leader probes the voters.
-const PATIENCE: u32 = 2;
+const LEASES_BEFORE_PROBING: u32 = 2;
 
 type Metrics = RaftMetrics<TypeConfig>;
 
 /// Pauses the leader's heartbeats whenever no majority responds. Runs until openraft's core stops.
-pub(super) async fn make_way(network: Network, raft: Raft) {
+pub(super) async fn pause_heartbeats_without_majority(network: Network, raft: Raft) {
     let logged_term = AtomicU64::new(0);
     while let Some((term, answered)) = until(&raft, leads_others).await {
         let has_changed =
@@ -38,7 +38,7 @@ pub(super) async fn make_way(network: Network, raft: Raft) {
             }
         };
         let probed = async {
-            sleep(network.timing.election_max * PATIENCE).await;
+            sleep(network.timing.election_max * LEASES_BEFORE_PROBING).await;
             if !BrokenVariant::MinorityKeepsItsLeader.is_active() {
                 probe_voters(&network, &raft, log_pause).await;
             }
@@ -79,15 +79,15 @@ async fn probe(network: &Network, voter: Member, address: &Address, on_pause: im
     };
     let mut response = Response::Missing;
     loop {
-        let mut is_there = pin!(network.is_there(voter, address));
-        response = match timeout(prompt, &mut is_there).await {
+        let mut responds = pin!(network.responds(voter, address));
+        response = match timeout(prompt, &mut responds).await {
             Ok(true) => Response::Prompt,
             Ok(false) => Response::Missing,
             Err(_elapsed) => {
                 if response == Response::Prompt {
                     record(Response::Late);
                 }
-                if is_there.await {
+                if responds.await {
                     Response::Late
                 } else {
                     Response::Missing
@@ -115,10 +115,10 @@ fn leads_others(now: &Metrics) -> Option<(u64, Option<InstantOf<TypeConfig>>)> {
 }
 
 /// Waits until `check` returns a value. Returns `None` once the core has stopped.
-async fn until<T>(raft: &Raft, look: impl Fn(&Metrics) -> Option<T>) -> Option<T> {
+async fn until<T>(raft: &Raft, check: impl Fn(&Metrics) -> Option<T>) -> Option<T> {
     let mut metrics = raft.metrics();
     loop {
-        let found = look(&metrics.borrow_watched());
+        let found = check(&metrics.borrow_watched());
         if found.is_some() {
             return found;
         }

@@ -14,7 +14,7 @@ use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 
 use super::Raft;
-use super::contact::{Contact, Sight};
+use super::contact::{Contact, MemberSample};
 use crate::leadership::Leadership;
 use crate::log::Progress;
 use crate::options::RaftOptions;
@@ -106,13 +106,13 @@ fn note_contact(
     }
     let members = replication.iter().map(|(member, matched)| {
         let heard = heard.get(member).and_then(Option::as_ref);
-        let sight = Sight {
+        let sample = MemberSample {
             matched: matched.as_ref().map(|id| id.index),
             heard: heard.map(|at| before(now, at.elapsed())),
         };
-        (*member, sight)
+        (*member, sample)
     });
-    contact.look(now, metrics.last_log_index, members);
+    contact.update(now, metrics.last_log_index, members);
 }
 
 /// Returns the instant that lies `elapsed` before `now`.

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_schemas_leave_when_the_cache_is_full() {
+    fn the_oldest_schemas_are_evicted_when_the_cache_is_full() {
         let (mut cache, now) = (Cache::default(), Duration::ZERO);
         for id in 1..=3 {
             let schema = Schema::parse(Format::Protobuf, "syntax = \"proto3\";", &[]).unwrap();

@@ -27,12 +27,12 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn subjects_by_id(&self, id: i32) -> Result<Outcome, Error> {
-        let subjects: BTreeSet<_> = self.holders(id)?.map(|v| &v.key.subject).collect();
+        let subjects: BTreeSet<_> = self.versions_with_id(id)?.map(|v| &v.key.subject).collect();
         self.list(subjects.into_iter(), |subject| Ok(subject.to_string()))
     }
 
     pub(super) fn versions_by_id(&self, id: i32) -> Result<Outcome, Error> {
-        self.list(self.holders(id)?, |Version { key, .. }| {
+        self.list(self.versions_with_id(id)?, |Version { key, .. }| {
             Ok(json!({ "subject": key.subject.to_string(), "version": key.version }))
         })
     }
@@ -78,7 +78,7 @@ impl<'a> Call<'a> {
         missing(guid, self.state.with_guid(guid).next())
     }
 
-    fn holders(&self, id: i32) -> Result<impl Iterator<Item = &'a Version>, Error> {
+    fn versions_with_id(&self, id: i32) -> Result<impl Iterator<Item = &'a Version>, Error> {
         let context = self.find_id(id)?.key.subject.whole_context();
         let filter = self.query.filter();
         let versions = self.state.with_id(id, context);

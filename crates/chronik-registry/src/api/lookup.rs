@@ -6,7 +6,7 @@ use super::candidate::{Candidate, SchemaBody};
 use super::{Call, Outcome};
 use crate::content::{Content, JSON, Metadata, VERSION_PROPERTY};
 use crate::error::Error;
-use crate::outline::Shape;
+use crate::outline::Fingerprint;
 use crate::parser::Parser;
 use crate::state::{Filter, Version};
 use crate::subject::Subject;
@@ -59,7 +59,7 @@ impl<'a> Call<'a> {
         exact.or_else(|| {
             // The comparisons get their own parsing budget, so that they cannot use up the budget of the request.
             let parser = Parser::new(state);
-            let shape = Shape::of(&candidate.schema);
+            let fingerprint = Fingerprint::of(&candidate.schema);
             let newest = state
                 .versions(subject, filter)
                 .rev()
@@ -70,7 +70,7 @@ impl<'a> Call<'a> {
                 if !(accepts(version) && may_be_equivalent(wanted, version)) {
                     continue;
                 }
-                match compare(&parser, candidate, shape, version) {
+                match compare(&parser, candidate, fingerprint, version) {
                     Some(Match::Equivalent) => return Some(version),
                     Some(Match::Rewritten) => rewritten = rewritten.or(Some(version)),
                     None => {}
@@ -92,18 +92,22 @@ enum Match {
 fn compare(
     parser: &Parser<'_>,
     wanted: &Candidate,
-    shape: Shape,
+    fingerprint: Fingerprint,
     version: &Version,
 ) -> Option<Match> {
     let has_same_references = has_same_references(&wanted.content, version);
     if version.content.text == wanted.content.text {
         return has_same_references.then_some(Match::Equivalent);
     }
-    if version.shape.get().is_some_and(|own| own.excludes(shape)) {
+    if version
+        .fingerprint
+        .get()
+        .is_some_and(|own| own.excludes(fingerprint))
+    {
         return None;
     }
     let stored = parser.parse_stored(version).ok()?;
-    version.shape.get_or_init(|| Shape::of(&stored));
+    version.fingerprint.get_or_init(|| Fingerprint::of(&stored));
     let is_equivalent = match wanted.content.schema_type == JSON {
         // The order of keys is part of a JSON Schema's identity.
         true => has_same_references && stored.canonical() == wanted.content.text,

@@ -115,7 +115,7 @@ impl Call<'_> {
             candidate
                 .schema
                 .check_validation()
-                .map_err(|it| invalid(cause(it)))?;
+                .map_err(|error| invalid(cause(error)))?;
         }
         let key = self.next_key(subject)?;
         if let Some(number) = body.version.filter(|n| *n > 0 && *n != key.version) {

@@ -61,7 +61,10 @@ impl State {
         let mut bytes = ENTRY_BYTES * self.subjects.len();
         for (subject, versions) in &self.subjects {
             assert!(!versions.all.is_empty(), "a subject has no version");
-            let live = versions.all.iter().filter(|(_, it)| !it.is_deleted);
+            let live = versions
+                .all
+                .iter()
+                .filter(|(_, version)| !version.is_deleted);
             assert!(
                 live.map(|(number, _)| number).eq(&versions.live),
                 "the live versions"
@@ -85,7 +88,7 @@ impl State {
             }
         }
         bytes += (self.configs.iter())
-            .map(|(scope, it)| config_bytes(scope, it))
+            .map(|(scope, config)| config_bytes(scope, config))
             .sum::<usize>();
         bytes += self.modes.keys().map(entry_bytes).sum::<usize>();
         assert_eq!((self.version_count, self.bytes), (by_id.len(), bytes));
@@ -145,7 +148,7 @@ impl State {
                 ids.max = ids.max.max(max_id);
                 ids.recorded = max_id;
             }
-            Change::Void(context, id) => _ = self.raise_max_id(&context, id),
+            Change::LostRace(context, id) => _ = self.raise_max_id(&context, id),
             Change::Tombstone => self.remove(key),
         }
     }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::harness::{Registry, avro, record, referring, request};
 
 #[test]
-fn a_subject_takes_the_rights_of_its_topic_and_a_context_those_of_the_cluster() {
+fn subjects_use_topic_acls_and_contexts_use_cluster_acls() {
     use Operation::{AlterConfigs, Delete, Read, Write};
     let topic = |name: &str, operation| Right::Topic(name.to_owned(), operation);
     let cases = [
@@ -71,7 +71,7 @@ fn lists_and_reads_by_id_show_only_readable_subjects() {
 }
 
 #[test]
-fn neither_a_reference_nor_an_alias_opens_another_subject() {
+fn references_and_aliases_do_not_bypass_the_acls_of_their_target() {
     let mut registry = Registry::default();
     registry.register("M", record("M", &["int"])).unwrap();
     registry

@@ -41,7 +41,7 @@ fn contents_with_one_guid_have_different_ids() {
 }
 
 #[test]
-fn each_level_compares_in_its_directions_and_with_its_versions() {
+fn each_compatibility_level_checks_the_right_directions_and_versions() {
     // `long` reads `int`, and `double` reads both. The subject has `double` and then `int`.
     let levels = [
         ("NONE", true),
@@ -339,7 +339,7 @@ fn bad_requests_get_their_codes() {
 }
 
 #[test]
-fn the_server_names_its_cluster_and_its_version() {
+fn the_server_reports_its_cluster_id_and_its_version() {
     let registry = Registry::default();
     let id = registry.get("/v1/metadata/id").unwrap();
     assert_eq!(id["scope"]["clusters"]["kafka-cluster"], "c1");
@@ -389,7 +389,7 @@ fn the_list_of_schemas_has_other_contexts_and_aliases_only_on_request() {
 }
 
 #[test]
-fn reserved_names_bind_top_level_fields_and_later_versions() {
+fn reserved_names_apply_to_top_level_fields_and_must_stay_reserved_in_later_versions() {
     let reserving = |body: &Value, names: &str| {
         let properties = json!({ "confluent:reserved": names });
         with(
@@ -437,7 +437,7 @@ fn a_default_of_the_wrong_type_is_refused_only_in_a_new_version() {
 }
 
 #[test]
-fn default_and_override_rules_surround_those_of_the_request() {
+fn request_rules_replace_default_rules_and_override_rules_replace_both() {
     let rules = |rules: &[(&str, &str)]| {
         let rules = rules
             .iter()

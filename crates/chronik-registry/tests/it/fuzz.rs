@@ -71,13 +71,13 @@ fn mutate(seed: &str, count: usize, check: fn(&[u8])) {
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || b"$_.-".contains(byte);
     let tokens = seed
         .as_bytes()
-        .chunk_by(|one, other| is_word(one) && is_word(other));
+        .chunk_by(|byte, other| is_word(byte) && is_word(other));
     let tokens: Vec<_> = tokens.collect();
     let words: Vec<_> = (0..tokens.len())
         .filter(|index| is_word(&tokens[*index][0]))
         .collect();
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut below = |limit: usize| {
+    let mut random_below = |limit: usize| {
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
@@ -86,19 +86,19 @@ fn mutate(seed: &str, count: usize, check: fn(&[u8])) {
     let mut failures = Vec::new();
     for _ in 0..count {
         let mut input: Vec<_> = tokens.iter().map(|token| token.to_vec()).collect();
-        for _ in 0..=below(2) {
-            let (word, token) = (words[below(words.len())], below(tokens.len()));
-            match below(8) {
-                0..=3 => input[word] = tokens[words[below(words.len())]].to_vec(),
-                4 | 5 => input[word] = WORDS[below(WORDS.len())].into(),
-                6 => input[token] = tokens[below(tokens.len())].to_vec(),
-                _ => input[token].push(below(256) as u8),
+        for _ in 0..=random_below(2) {
+            let (word, token) = (words[random_below(words.len())], random_below(tokens.len()));
+            match random_below(8) {
+                0..=3 => input[word] = tokens[words[random_below(words.len())]].to_vec(),
+                4 | 5 => input[word] = WORDS[random_below(WORDS.len())].into(),
+                6 => input[token] = tokens[random_below(tokens.len())].to_vec(),
+                _ => input[token].push(random_below(256) as u8),
             }
         }
         let mut input = input.concat();
         // These bytes extend the last line of the seed. In a schema seed, they are the edits that are applied to its
         // payloads.
-        input.extend((0..2 * below(4)).map(|_| below(256) as u8));
+        input.extend((0..2 * random_below(4)).map(|_| random_below(256) as u8));
         if catch_unwind(|| check(&input)).is_err() {
             failures.push(input.escape_ascii().to_string());
         }

@@ -112,8 +112,8 @@ fn an_empty_value_deletes_a_version_and_with_the_last_one_the_subjects_level() {
             registry.get("/subjects/kept/versions?deleted=true"),
             Ok(json!([2]))
         );
-        let levels =
-            ["gone", "kept", "reset"].map(|it| registry.get(&format!("/config/{it}")).is_ok());
+        let levels = ["gone", "kept", "reset"]
+            .map(|subject| registry.get(&format!("/config/{subject}")).is_ok());
         assert_eq!(levels, [false, true, false]);
         registry.compact_and_reload();
     }
@@ -121,7 +121,7 @@ fn an_empty_value_deletes_a_version_and_with_the_last_one_the_subjects_level() {
 }
 
 #[test]
-fn what_karapace_prints_of_reserved_names_and_backslashes_is_read() {
+fn reserved_names_and_backslashes_as_karapace_prints_them_are_parsed() {
     let mut registry = Registry::default();
     let text = r#"option php_namespace = "Acme\Shop"; message M { reserved 8, 10 to 12, "q"; }"#;
     registry.register("s", protobuf(text)).unwrap();

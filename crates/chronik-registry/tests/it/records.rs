@@ -8,7 +8,7 @@ use crate::harness::{Registry, avro, json_schema, with};
 const SAMPLE: &str = include_str!("samples/written.txt");
 
 #[test]
-fn the_records_are_those_of_the_stored_sample() {
+fn the_written_records_match_the_stored_sample() {
     let mut written = Registry::default();
     written.set_level("", "FULL");
     written.register(":.x:a", avro("long")).unwrap();
@@ -78,7 +78,7 @@ fn a_deleted_version_with_an_old_key_does_not_return_after_compaction() {
 }
 
 #[test]
-fn a_redpanda_record_after_the_offset_of_its_key_is_void() {
+fn a_redpanda_record_stored_after_the_offset_in_its_key_is_ignored() {
     let mut registry = Registry::default();
     for (seq, subject) in [(0, "won"), (0, "lost"), (2, "next")] {
         let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1, "seq": seq });

@@ -60,7 +60,7 @@ fn only_a_sequential_reader_has_parts_loaded_ahead() {
 }
 
 #[test]
-fn a_full_pool_gives_up_what_was_read_ahead_but_not_what_is_being_read() {
+fn a_full_pool_displaces_read_ahead_parts_but_not_parts_that_are_being_read() {
     let mut cache = Cache::new(2 * MIB);
     assert!(demand(&mut cache, key(0, 0), at(0)));
     for (offset, fits) in [(10, true), (20, false)] {
@@ -86,7 +86,7 @@ fn a_failure_is_reported_at_intervals() {
 }
 
 #[test]
-fn a_part_waits_for_a_slow_consumer_and_is_not_displaced_by_read_ahead() {
+fn a_part_is_kept_for_a_slow_consumer_and_is_not_displaced_by_read_ahead() {
     let mut cache = Cache::new(2 * MIB);
     assert!(demand(&mut cache, key(0, 0), at(0)));
     cache.expire(at(300_000));
@@ -100,7 +100,7 @@ fn a_part_waits_for_a_slow_consumer_and_is_not_displaced_by_read_ahead() {
 }
 
 #[test]
-fn a_fetch_waits_for_a_load_only_while_that_is_young() {
+fn a_fetch_waits_for_a_load_only_during_its_first_500_ms() {
     let mut cache = Cache::<()>::new(MIB);
     assert!(matches!(cache.look_up(key(0, 0), at(0)), Lookup::Begun(until) if until == at(500)));
     let waits = |millis| {

@@ -100,7 +100,7 @@ fn only_a_compacted_log_may_lack_the_epoch_of_the_last_batch() {
 }
 
 #[test]
-fn the_start_follows_the_log_also_beyond_the_end() {
+fn the_manifest_follows_the_log_start_offset_even_beyond_its_own_end() {
     let mut draft = published(&log(0, 20));
     draft.follow(&log(12, 20));
     let manifest = draft.prepare_publication(NOW).unwrap();

@@ -43,7 +43,7 @@ impl Evictor {
         Some(evict.end.get())
     }
 
-    fn ripe_check(&mut self) -> EvictionCheck {
+    fn check_after_fence(&mut self) -> EvictionCheck {
         self.leader.pass(3);
         self.next_check().unwrap()
     }
@@ -58,7 +58,7 @@ fn present(check: &EvictionCheck) -> Findings {
 }
 
 #[test]
-fn records_go_only_below_an_own_manifest_that_is_older_than_the_fence() {
+fn records_are_evicted_only_below_an_own_manifest_that_is_older_than_the_fence() {
     let mut evictor = Evictor::new(10);
     evictor.leader.append_to(15);
     evictor.leader.pass(2);
@@ -72,14 +72,14 @@ fn records_go_only_below_an_own_manifest_that_is_older_than_the_fence() {
     assert_eq!(evictor.next_check(), None);
     assert_eq!(evictor.finish(&check, present(&check)), Some(10));
     assert_eq!(evictor.next_check(), None);
-    let check = evictor.ripe_check();
+    let check = evictor.check_after_fence();
     assert_eq!(evictor.finish(&check, present(&check)), Some(15));
 }
 
 #[test]
-fn nothing_goes_without_the_leadership_or_after_the_store_has_changed() {
+fn nothing_is_evicted_without_the_leadership_or_after_the_store_has_changed() {
     let mut evictor = Evictor::new(10);
-    let check = evictor.ripe_check();
+    let check = evictor.check_after_fence();
     let deposed = Findings {
         is_leading: false,
         ..present(&check)
@@ -93,7 +93,7 @@ fn nothing_goes_without_the_leadership_or_after_the_store_has_changed() {
 #[test]
 fn a_missing_chunk_stops_the_eviction_there_and_is_uploaded_again() {
     let mut evictor = Evictor::new(30);
-    let check = evictor.ripe_check();
+    let check = evictor.check_after_fence();
     let mut findings = present(&check);
     let second = check.chunks(Vec::new())[1];
     findings.chunks.as_mut().unwrap()[1] = Finding::Missing(second);
@@ -106,7 +106,7 @@ fn a_missing_chunk_stops_the_eviction_there_and_is_uploaded_again() {
         evictor.leader.check(false),
         "chunk 10..20, chunk 20..30, manifest 0..30 tiered"
     );
-    let check = evictor.ripe_check();
+    let check = evictor.check_after_fence();
     assert_eq!(evictor.finish(&check, present(&check)), Some(30));
     assert_eq!(evictor.eviction.error(), None);
 }
@@ -120,7 +120,7 @@ fn a_replica_without_the_store_keeps_the_records_but_not_the_deleted_ones() {
     };
     for _ in 0..5 {
         evictor.leader.pass(30);
-        let check = evictor.ripe_check();
+        let check = evictor.check_after_fence();
         assert_eq!(evictor.finish(&check, blocked()), None);
     }
     let view = &mut evictor.leader.view;
@@ -129,7 +129,7 @@ fn a_replica_without_the_store_keeps_the_records_but_not_the_deleted_ones() {
     let check = evictor.next_check().unwrap();
     assert_eq!(evictor.finish(&check, blocked()), None);
     evictor.leader.check(false);
-    let check = evictor.ripe_check();
+    let check = evictor.check_after_fence();
     assert_eq!(evictor.finish(&check, blocked()), Some(4));
 }
 

@@ -166,7 +166,7 @@ async fn the_mark_of_a_clock_that_was_far_ahead_is_replaced_by_the_present() {
 }
 
 #[test]
-fn a_topic_that_may_be_merely_missing_never_expires() {
+fn a_topic_that_may_have_vanished_with_lost_metadata_never_expires() {
     let image = MetadataImage::default();
     let stored = BTreeSet::from([PARTITION.0.get()]);
     let catalog = |image, deleted| Catalog {

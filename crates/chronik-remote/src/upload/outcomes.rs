@@ -130,7 +130,7 @@ impl Upload {
 
     fn on_published(&mut self, view: &PartitionView, publication: Publication, version: Version) {
         let manifest = publication.manifest;
-        (self.newest, self.is_stored_flagged) = (Some(version), manifest.may_have_evicted);
+        (self.newest, self.stored_permits_eviction) = (Some(version), manifest.may_have_evicted);
         if matches!(self.state, State::Corrupt(_)) {
             self.state = State::Stored(manifest, None);
             return;

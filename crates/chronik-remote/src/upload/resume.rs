@@ -98,7 +98,7 @@ impl Upload {
             return Ok(());
         };
         let manifest = Arc::new(stored.manifest);
-        self.is_stored_flagged = manifest.may_have_evicted;
+        self.stored_permits_eviction = manifest.may_have_evicted;
         self.state = match stored.is_corrupt {
             true => {
                 tiered::check_fallback(view, &manifest, stored.newest)?;

@@ -175,7 +175,7 @@ impl Leader {
 }
 
 #[test]
-fn full_chunks_go_up_between_rounds_and_an_idle_partition_makes_no_request() {
+fn full_chunks_are_uploaded_between_rounds_and_an_idle_partition_makes_no_request() {
     let mut leader = Leader::idle();
     leader.append_to(13);
     assert_eq!(leader.check(false), "chunk 0..10");
@@ -190,7 +190,7 @@ fn full_chunks_go_up_between_rounds_and_an_idle_partition_makes_no_request() {
 }
 
 #[test]
-fn records_behind_an_open_transaction_follow_as_soon_as_it_ends() {
+fn records_behind_an_open_transaction_are_uploaded_as_soon_as_it_ends() {
     let mut leader = Leader::idle();
     leader.append_to(5);
     leader.view.last_stable_offset = Offset::new(2);
@@ -203,7 +203,7 @@ fn records_behind_an_open_transaction_follow_as_soon_as_it_ends() {
 }
 
 #[test]
-fn a_refused_chunk_is_tried_again_in_a_small_size_after_growing_pauses() {
+fn a_refused_chunk_is_retried_at_a_small_size_with_exponential_backoff() {
     let mut leader = Leader::idle();
     let mut attempts = Vec::new();
     leader.append_to(15);
@@ -226,7 +226,7 @@ fn a_refused_chunk_is_tried_again_in_a_small_size_after_growing_pauses() {
 }
 
 #[test]
-fn a_trim_overtakes_the_chunks_that_wait_for_their_turn() {
+fn a_trim_is_published_before_the_pending_chunks_are_uploaded() {
     let mut leader = Leader::tiered(10);
     leader.append_to(90);
     leader.upload.observe(&leader.view, true);

@@ -63,12 +63,14 @@ impl Upload {
         let is_flagged = draft.manifest().may_have_evicted;
         let published = self.published.as_ref().map(|published| &published.manifest);
         match view.tiering {
-            TieringState::Off => is_flagged || self.is_stored_flagged,
-            TieringState::Enabled => is_flagged || self.is_stored_flagged || self.newest.is_none(),
+            TieringState::Off => is_flagged || self.stored_permits_eviction,
+            TieringState::Enabled => {
+                is_flagged || self.stored_permits_eviction || self.newest.is_none()
+            }
             TieringState::Active => {
                 let lacks = |start| published.is_none_or(|manifest| manifest.log_start < start);
                 view.pending_trim.is_some_and(lacks)
-                    || is_flagged != self.is_stored_flagged
+                    || is_flagged != self.stored_permits_eviction
                     || (!is_flagged && self.can_progress_to_tiering(view))
                     || (self.must_publish && published.is_none())
             }

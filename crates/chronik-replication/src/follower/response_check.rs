@@ -21,7 +21,7 @@ use std::ops::Range;
 
 use chronik_types::{ErrorCode, Offset};
 
-use super::FetchAnswer;
+use super::LeaderFetchResponse;
 
 /// A gap of this size beyond the high watermark always needs confirmation. That costs little, because compaction leaves
 /// no gap there and an import leaves few this large.
@@ -42,7 +42,7 @@ pub struct FetchedBatches {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Checked {
     /// The follower applies this response.
-    Apply(FetchAnswer),
+    Apply(LeaderFetchResponse),
     /// The follower applies nothing, and continues its stream.
     Ignore,
     /// The follower begins a new stream, in which the leader can confirm the response by repeating it.
@@ -64,18 +64,18 @@ impl ResponseCheck {
     /// Checks a response for a log that ends at `log_end`.
     pub(super) fn check(
         &mut self,
-        answer: &FetchAnswer,
+        response: &LeaderFetchResponse,
         batches: Option<&FetchedBatches>,
         log_end: Offset,
     ) -> Checked {
-        let log_start = answer.log_start.unwrap_or(Offset::ZERO);
-        if answer.error == ErrorCode::OffsetOutOfRange && log_start > log_end {
+        let log_start = response.log_start.unwrap_or(Offset::ZERO);
+        if response.error == ErrorCode::OffsetOutOfRange && log_start > log_end {
             // The log start offset may have advanced between the two responses. The lower of the two is safe in any
             // case.
             return match self.unconfirmed_start.take() {
-                Some(earlier) if earlier > log_end => Checked::Apply(FetchAnswer {
+                Some(earlier) if earlier > log_end => Checked::Apply(LeaderFetchResponse {
                     log_start: Some(log_start.min(earlier)),
-                    ..*answer
+                    ..*response
                 }),
                 _ => {
                     self.unconfirmed_start = Some(log_start);
@@ -83,8 +83,8 @@ impl ResponseCheck {
                 }
             };
         }
-        if answer.error != ErrorCode::None {
-            return Checked::Apply(*answer);
+        if response.error != ErrorCode::None {
+            return Checked::Apply(*response);
         }
         self.unconfirmed_start = None;
         match batches {
@@ -92,8 +92,10 @@ impl ResponseCheck {
             Some(batches) if log_start >= batches.first_end => Checked::Refuse(
                 "its log start offset would delete records that the leader has just sent",
             ),
-            Some(batches) if !self.accepts_gap(batches, answer.high_watermark) => Checked::Confirm,
-            None | Some(_) => Checked::Apply(*answer),
+            Some(batches) if !self.accepts_gap(batches, response.high_watermark) => {
+                Checked::Confirm
+            }
+            None | Some(_) => Checked::Apply(*response),
         }
     }
 
@@ -117,8 +119,8 @@ mod tests {
     const END: Offset = Offset::new(1686);
     const FLIPPED: i64 = 1 << 61;
 
-    fn response(error: ErrorCode, log_start: i64) -> FetchAnswer {
-        FetchAnswer {
+    fn response(error: ErrorCode, log_start: i64) -> LeaderFetchResponse {
+        LeaderFetchResponse {
             error,
             diverging: None,
             high_watermark: Some(END),

@@ -18,13 +18,15 @@ struct Log(i64, &'static [(i32, i64)], i64);
 impl Log {
     fn with<T>(&self, run: impl FnOnce(&FollowerLog<'_>) -> T) -> T {
         let Self(start, epochs, end) = *self;
-        let epoch_end = |asked: LeaderEpoch| {
-            if epochs.last().is_none_or(|last| last.0 < asked.get()) {
+        let epoch_end = |requested: LeaderEpoch| {
+            if epochs.last().is_none_or(|last| last.0 < requested.get()) {
                 return None;
             }
-            let after = epochs.partition_point(|entry| entry.0 <= asked.get());
+            let after = epochs.partition_point(|entry| entry.0 <= requested.get());
             let end = epochs.get(after).map_or(end, |next| next.1);
-            let found = after.checked_sub(1).map_or(asked, |at| epoch(epochs[at].0));
+            let found = after
+                .checked_sub(1)
+                .map_or(requested, |at| epoch(epochs[at].0));
             Some((found, at(end)))
         };
         run(&FollowerLog {
@@ -37,15 +39,19 @@ impl Log {
     }
 
     /// Lets `follower` fetch with this log, passes it the response, and returns the effect.
-    fn answer(&self, follower: &mut Follower, answer: &FetchAnswer) -> FollowerEffect {
+    fn fetch_with(
+        &self,
+        follower: &mut Follower,
+        response: &LeaderFetchResponse,
+    ) -> FollowerEffect {
         self.with(|log| {
-            let asked = follower.next_fetch(NOW, log).unwrap();
-            follower.on_answer(NOW, &asked, answer, log)
+            let requested = follower.next_fetch(NOW, log).unwrap();
+            follower.on_response(NOW, &requested, response, log)
         })
     }
 }
 
-const DATA: FetchAnswer = FetchAnswer {
+const DATA: LeaderFetchResponse = LeaderFetchResponse {
     error: ErrorCode::None,
     diverging: None,
     high_watermark: Some(Offset::new(12)),
@@ -53,8 +59,8 @@ const DATA: FetchAnswer = FetchAnswer {
     has_records: true,
 };
 
-fn diverging(at_epoch: i32, end: i64) -> FetchAnswer {
-    FetchAnswer {
+fn diverging(at_epoch: i32, end: i64) -> LeaderFetchResponse {
+    LeaderFetchResponse {
         diverging: Some(Diverging {
             epoch: epoch(at_epoch),
             end_offset: at(end),
@@ -63,22 +69,25 @@ fn diverging(at_epoch: i32, end: i64) -> FetchAnswer {
     }
 }
 
-fn error(error: ErrorCode) -> FetchAnswer {
-    FetchAnswer { error, ..DATA }
+fn error(error: ErrorCode) -> LeaderFetchResponse {
+    LeaderFetchResponse { error, ..DATA }
 }
 
 #[test]
-fn the_high_watermark_is_the_leaders_as_far_as_the_own_log_goes() {
+fn the_high_watermark_follows_the_leaders_up_to_the_log_end_offset() {
     let mut follower = Follower::new(epoch(4), None, at(0));
     let append = FollowerEffect::Append {
         epoch_max: epoch(4),
     };
-    assert_eq!(Log(0, &[(1, 0)], 5).answer(&mut follower, &DATA), append);
+    assert_eq!(
+        Log(0, &[(1, 0)], 5).fetch_with(&mut follower, &DATA),
+        append
+    );
     let busy = Log(0, &[(1, 0)], 5).with(|log| follower.next_fetch(NOW, log));
     assert_eq!(busy, None, "the records are on their way into the log");
     let progress = Log(0, &[(1, 0)], 9).with(|log| follower.on_changed(log));
     assert_eq!(progress.map(|p| p.high_watermark), Some(at(9)));
-    let empty = FetchAnswer {
+    let empty = LeaderFetchResponse {
         has_records: false,
         log_start: Some(at(3)),
         ..DATA
@@ -88,21 +97,21 @@ fn the_high_watermark_is_the_leaders_as_far_as_the_own_log_goes() {
         log_start: at(3),
     };
     assert_eq!(
-        Log(0, &[(1, 0)], 14).answer(&mut follower, &empty),
+        Log(0, &[(1, 0)], 14).fetch_with(&mut follower, &empty),
         FollowerEffect::Advance(progress)
     );
     let log = Log(3, &[(1, 3)], 14);
-    assert_eq!(log.answer(&mut follower, &empty), FollowerEffect::None);
+    assert_eq!(log.fetch_with(&mut follower, &empty), FollowerEffect::None);
 }
 
 #[test]
-fn what_the_leader_deleted_goes_also_where_its_records_cannot_be_appended() {
+fn the_leaders_log_start_offset_is_applied_even_if_the_append_fails() {
     let (mut follower, log) = (Follower::new(epoch(4), None, at(0)), Log(0, &[(1, 0)], 5));
-    let deleted = FetchAnswer {
+    let deleted = LeaderFetchResponse {
         log_start: Some(at(3)),
         ..DATA
     };
-    let effect = log.answer(&mut follower, &deleted);
+    let effect = log.fetch_with(&mut follower, &deleted);
     assert!(matches!(effect, FollowerEffect::Append { .. }));
     let progress = Progress {
         high_watermark: at(5),
@@ -115,26 +124,26 @@ fn what_the_leader_deleted_goes_also_where_its_records_cannot_be_appended() {
 }
 
 #[test]
-fn an_answer_to_an_earlier_state_is_ignored() {
+fn a_response_to_an_outdated_fetch_is_ignored() {
     let mut follower = Follower::new(epoch(4), None, at(0));
-    let asked = Log(0, &[(1, 0)], 5).with(|log| follower.next_fetch(NOW, log).unwrap());
-    let mut ignored = |asked: &FetchPosition, log: &Log| {
-        let effect = log.with(|log| follower.on_answer(NOW, asked, &DATA, log));
+    let requested = Log(0, &[(1, 0)], 5).with(|log| follower.next_fetch(NOW, log).unwrap());
+    let mut ignored = |requested: &FetchPosition, log: &Log| {
+        let effect = log.with(|log| follower.on_response(NOW, requested, &DATA, log));
         assert_eq!(effect, FollowerEffect::None);
     };
-    ignored(&asked, &Log(0, &[(1, 0)], 6));
-    ignored(&asked, &Log(0, &[(1, 0), (2, 4)], 5));
+    ignored(&requested, &Log(0, &[(1, 0)], 6));
+    ignored(&requested, &Log(0, &[(1, 0), (2, 4)], 5));
     let of_another_epoch = FetchPosition {
         leader_epoch: epoch(3),
-        ..asked
+        ..requested
     };
     ignored(&of_another_epoch, &Log(0, &[(1, 0)], 5));
 }
 
 #[test]
-fn a_diverging_log_is_cut_where_both_end_the_common_epoch() {
-    let cut = |log: Log, known, answer| {
-        log.answer(&mut Follower::new(epoch(9), None, at(known)), &answer)
+fn a_diverging_log_is_truncated_to_the_lower_end_of_the_common_epoch() {
+    let cut = |log: Log, known, response| {
+        log.fetch_with(&mut Follower::new(epoch(9), None, at(known)), &response)
     };
     let log = || Log(0, &[(1, 0), (3, 10)], 20);
     // Epoch 3, and then epoch 1, ends earlier in the leader's log.
@@ -165,11 +174,11 @@ fn a_diverging_log_is_cut_where_both_end_the_common_epoch() {
 }
 
 #[test]
-fn committed_data_is_cut_only_after_an_unclean_election() {
+fn committed_data_is_truncated_only_after_an_unclean_election() {
     let log = Log(0, &[(1, 0), (3, 10)], 20);
     let cut = |unclean: Option<i32>, known| {
         let mut follower = Follower::new(epoch(9), unclean.map(epoch), at(known));
-        let effect = log.answer(&mut follower, &diverging(1, 8));
+        let effect = log.fetch_with(&mut follower, &diverging(1, 8));
         let is_missing = matches!(effect, FollowerEffect::CommittedDataMissing { .. });
         assert_eq!(follower.is_ahead(), is_missing);
         (effect, follower.high_watermark().get())
@@ -186,17 +195,17 @@ fn committed_data_is_cut_only_after_an_unclean_election() {
 }
 
 #[test]
-fn a_log_outside_the_leaders_starts_anew_where_the_leader_does() {
+fn an_out_of_range_log_is_reset_to_the_leaders_log_start_offset() {
     let out_of_range = |log: Log, leader_start| {
         // The high watermark is at the log start offset, because only committed records are deleted.
         let mut follower = Follower::new(epoch(9), None, at(log.0));
-        let answer = FetchAnswer {
+        let response = LeaderFetchResponse {
             log_start: leader_start,
             ..error(ErrorCode::OffsetOutOfRange)
         };
-        log.answer(&mut follower, &answer)
+        log.fetch_with(&mut follower, &response)
     };
-    let pause = FollowerEffect::Pause(NOW + FIRST_PAUSE);
+    let pause = FollowerEffect::Pause(NOW + FIRST_BACKOFF);
     let log = || Log(0, &[(1, 0)], 5);
     assert_eq!(
         out_of_range(log(), Some(at(7))),
@@ -212,45 +221,45 @@ fn a_log_outside_the_leaders_starts_anew_where_the_leader_does() {
 }
 
 #[test]
-fn an_empty_log_forgets_what_was_committed_only_after_an_unclean_election() {
+fn an_empty_log_lowers_its_high_watermark_only_after_an_unclean_election() {
     for (unclean, committed) in [(None, 5), (Some(epoch(9)), 2)] {
         let mut follower = Follower::new(epoch(9), unclean, at(5));
-        let answer = FetchAnswer {
+        let response = LeaderFetchResponse {
             log_start: Some(at(2)),
             ..error(ErrorCode::OffsetOutOfRange)
         };
-        let effect = Log(5, &[], 5).answer(&mut follower, &answer);
+        let effect = Log(5, &[], 5).fetch_with(&mut follower, &response);
         assert_eq!(effect, FollowerEffect::ResetTo(at(2)));
         assert_eq!(follower.high_watermark(), at(committed));
     }
 }
 
 #[test]
-fn nothing_more_is_committed_until_a_log_has_begun_anew() {
+fn the_high_watermark_advances_only_after_a_reset_has_finished() {
     let mut follower = Follower::new(epoch(9), None, at(3));
-    let answer = FetchAnswer {
+    let response = LeaderFetchResponse {
         log_start: Some(at(7)),
         ..error(ErrorCode::OffsetOutOfRange)
     };
-    let _ = Log(0, &[(1, 0)], 5).answer(&mut follower, &answer);
+    let _ = Log(0, &[(1, 0)], 5).fetch_with(&mut follower, &response);
     assert_eq!(follower.high_watermark(), at(3));
     let _ = Log(7, &[], 7).with(|log| follower.on_changed(log));
     assert_eq!(follower.high_watermark(), at(7));
 }
 
 #[test]
-fn after_an_error_it_pauses_and_when_fenced_it_waits_for_the_metadata() {
+fn a_follower_backs_off_after_an_error_and_waits_for_metadata_when_fenced() {
     let log = Log(0, &[(1, 0)], 5);
     let mut follower = Follower::new(epoch(9), None, at(0));
-    let until = NOW + FIRST_PAUSE;
-    let effect = log.answer(&mut follower, &error(ErrorCode::UnknownLeaderEpoch));
+    let until = NOW + FIRST_BACKOFF;
+    let effect = log.fetch_with(&mut follower, &error(ErrorCode::UnknownLeaderEpoch));
     assert_eq!(effect, FollowerEffect::Pause(until));
     let fetches =
         |follower: &Follower, now| log.with(|log| follower.next_fetch(now, log).is_some());
     assert!(!fetches(&follower, NOW) && fetches(&follower, until));
-    let asked = log.with(|log| follower.next_fetch(until, log).unwrap());
+    let requested = log.with(|log| follower.next_fetch(until, log).unwrap());
     let fenced = error(ErrorCode::FencedLeaderEpoch);
-    let effect = log.with(|log| follower.on_answer(until, &asked, &fenced, log));
+    let effect = log.with(|log| follower.on_response(until, &requested, &fenced, log));
     assert_eq!(effect, FollowerEffect::AwaitMetadata);
-    assert!(!fetches(&follower, until + PAUSE));
+    assert!(!fetches(&follower, until + BACKOFF_MAX));
 }

@@ -28,7 +28,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The minimum age of a connection before it is closed, and the minimum time that a request waits for the controller.
 const CONNECTION_MIN: Duration = Duration::from_secs(3);
 /// Long enough for librdkafka to give up a Metadata request, which it retries twice on new connections.
-const RETRIES: Duration = Duration::from_millis(1500);
+const RETRY_SPAN: Duration = Duration::from_millis(1500);
 /// Longer than the Java client backs off between two Metadata requests.
 const THROTTLE: Duration = Duration::from_secs(2);
 /// For a library that backs off, periods with and without closing its connections alternate, each of this length.
@@ -105,11 +105,11 @@ impl RecentCloses {
     fn has(&self, client: IpAddr, now: Instant) -> bool {
         self.0
             .get(&client)
-            .is_some_and(|at| now.since(*at) < RETRIES)
+            .is_some_and(|at| now.since(*at) < RETRY_SPAN)
     }
 
     fn add(&mut self, client: IpAddr, now: Instant) {
-        self.0.retain(|_, at| now.since(*at) < RETRIES);
+        self.0.retain(|_, at| now.since(*at) < RETRY_SPAN);
         self.0.insert(client, now);
     }
 }
@@ -194,7 +194,7 @@ impl Steering {
         if acks != Acks::All {
             return self.on_unreplicated_write(now);
         }
-        self.turn_away(Need::Waits);
+        self.reject(Need::Waits);
         true
     }
 
@@ -207,7 +207,7 @@ impl Steering {
         }
         let is_due = self.fetches.is_due(now);
         if is_due {
-            self.turn_away(Need::Waits);
+            self.reject(Need::Waits);
         }
         is_due
     }
@@ -275,7 +275,7 @@ impl Steering {
         }
     }
 
-    fn turn_away(&mut self, need: Need) {
+    fn reject(&mut self, need: Need) {
         self.need = self.need.max(need);
         self.has_new_error = true;
     }
@@ -284,7 +284,7 @@ impl Steering {
         let is_due = now.since(*self.unserved_since.get_or_insert(now)) >= CONNECTION_MIN;
         if is_due {
             self.unserved_since = None;
-            self.turn_away(Need::LosesWrites);
+            self.reject(Need::LosesWrites);
         }
         is_due
     }

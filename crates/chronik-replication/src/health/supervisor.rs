@@ -42,7 +42,7 @@ struct Candidate {
 
 impl Candidate {
     /// The minimum time needed to detect the candidate's fault. A more recent move cannot have caused the fault.
-    fn earliest(&self) -> Duration {
+    fn min_detection_time(&self) -> Duration {
         Duration::from_secs(if self.severity == Severity::Intermittent {
             15
         } else {
@@ -208,21 +208,21 @@ impl Supervisor {
             let must_stay = is_load
                 || (is_new
                     && (cannot_be_dialled(running, candidate.node)
-                        || self.judge_earlier_moves(now, candidate)));
+                        || self.evaluate_earlier_moves(now, candidate)));
             !must_stay
         });
     }
 
     /// Undoes earlier moves that have only shifted the stall to the candidate. Returns whether the candidate must wait,
     /// because a move is still being evaluated or undone.
-    fn judge_earlier_moves(&mut self, now: Instant, candidate: &Candidate) -> bool {
+    fn evaluate_earlier_moves(&mut self, now: Instant, candidate: &Candidate) -> bool {
         let mut must_wait = false;
         for history in self
             .brokers
             .values_mut()
             .filter(|_| !BrokenVariant::MovesNeverUndone.is_active())
         {
-            match history.trial(now, candidate.earliest()) {
+            match history.trial(now, candidate.min_detection_time()) {
                 Some(Trial::Pending) => must_wait = true,
                 Some(Trial::FaultHasEnded) => history.undo(now),
                 None => {}
@@ -254,21 +254,24 @@ impl Supervisor {
         let mut chosen = BTreeMap::new();
         // A cluster of two nodes has no minority, but a node with a slow disk still hands over its leaderships.
         let is_pair = cluster.brokers.len() == 2;
-        let mut places = cluster.minority() + usize::from(is_pair);
+        let mut slots = cluster.minority() + usize::from(is_pair);
         for (node, aside) in faulty
             .chain(remaining)
             .filter(|(_, aside)| !is_pair || aside.disk_fault.is_some())
         {
             if aside.is_some()
                 && !chosen.contains_key(&node)
-                && (places > 0 || !aside.takes_place())
+                && (slots > 0 || !aside.counts_toward_minority())
             {
-                places -= usize::from(aside.takes_place());
+                slots -= usize::from(aside.counts_toward_minority());
                 chosen.insert(node, aside);
             }
         }
         assert!(
-            chosen.values().filter(|aside| aside.takes_place()).count()
+            chosen
+                .values()
+                .filter(|aside| aside.counts_toward_minority())
+                .count()
                 <= cluster.minority().max(1),
             "I22: more than a minority would be aside: {chosen:?}"
         );

@@ -8,7 +8,7 @@ use super::*;
 
 /// What a node observes about a peer, or about itself.
 #[derive(Clone, Copy)]
-enum Meets {
+enum Observation {
     Wait(u64),
     Failure,
     Fencing,
@@ -17,11 +17,11 @@ enum Meets {
     /// The node's own clients read this many bytes per second.
     Readers(u64),
 }
-use Meets::{Disk, Failure, Fencing, Readers, Wait};
+use Observation::{Disk, Failure, Fencing, Readers, Wait};
 
 /// The seconds at which the set of nodes that are aside changes. `script` gets two nodes and the milliseconds since the
 /// faults began.
-fn changes(nodes: i32, script: impl Fn(i32, i32, u64) -> Meets) -> Vec<(u64, Vec<i32>)> {
+fn changes(nodes: i32, script: impl Fn(i32, i32, u64) -> Observation) -> Vec<(u64, Vec<i32>)> {
     run(nodes, 300, |from, to, millis, _| script(from, to, millis)).0
 }
 
@@ -30,7 +30,7 @@ fn changes(nodes: i32, script: impl Fn(i32, i32, u64) -> Meets) -> Vec<(u64, Vec
 fn run(
     nodes: i32,
     seconds: u64,
-    script: impl Fn(i32, i32, u64, &[i32]) -> Meets,
+    script: impl Fn(i32, i32, u64, &[i32]) -> Observation,
 ) -> (Vec<(u64, Vec<i32>)>, Assessment) {
     const START_MS: u64 = 20_000;
     let mut cluster = ClusterView {
@@ -46,11 +46,11 @@ fn run(
         let now = Instant::from_nanos(millis * 1_000_000);
         for (from, to) in (1..=nodes).flat_map(|from| (1..=nodes).map(move |to| (from, to))) {
             let aside = &changes.last().unwrap().1;
-            let meets = millis
+            let observation = millis
                 .checked_sub(START_MS)
                 .map_or(Wait(0), |millis| script(from, to, millis, aside));
             let history = histories.entry((from, to)).or_default();
-            let wait = if let Wait(wait) | Disk(_, wait) = meets {
+            let wait = if let Wait(wait) | Disk(_, wait) = observation {
                 wait
             } else {
                 0
@@ -60,19 +60,23 @@ fn run(
             let report = cluster.reports.entry(NodeId::new(from)).or_default();
             if from == to {
                 report.own = commits;
-                report.disk_fault = if let Disk(fault, _) = meets {
+                report.disk_fault = if let Disk(fault, _) = observation {
                     Some(fault)
                 } else {
                     None
                 };
-                report.client_bytes_per_second = if let Readers(rate) = meets { rate } else { 0 };
+                report.client_bytes_per_second = if let Readers(rate) = observation {
+                    rate
+                } else {
+                    0
+                };
                 cluster
                     .brokers
                     .entry(NodeId::new(from))
                     .or_default()
-                    .is_active = !matches!(meets, Fencing);
+                    .is_active = !matches!(observation, Fencing);
             } else {
-                let failure = matches!(meets, Failure).then_some(LinkFailure::Silent);
+                let failure = matches!(observation, Failure).then_some(LinkFailure::Silent);
                 report.peers.insert(
                     NodeId::new(to),
                     PeerWaits {
@@ -98,8 +102,8 @@ fn run(
     (changes.split_off(1), assessment)
 }
 
-fn when(condition: bool, meets: Meets) -> Meets {
-    if condition { meets } else { Wait(5) }
+fn when(condition: bool, observation: Observation) -> Observation {
+    if condition { observation } else { Wait(5) }
 }
 
 #[test]
@@ -119,7 +123,7 @@ fn the_nodes_common_to_the_failed_links_step_aside_until_their_probation_ends() 
 }
 
 #[test]
-fn one_end_of_a_single_link_steps_aside_and_gives_way_when_the_other_turns_out_to_be_sick() {
+fn one_end_of_a_failed_link_steps_aside_until_the_other_end_turns_out_to_be_faulty() {
     let script = |from, to, at| when(to == 2 && (from == 1 || at >= 30_000), Failure);
     assert_eq!(changes(3, script), [(0, vec![1]), (30, vec![2])]);
 }
@@ -203,7 +207,7 @@ fn the_probation_doubles_with_each_relapse() {
 }
 
 #[test]
-fn a_dead_broker_takes_no_place_in_the_minority() {
+fn a_dead_broker_does_not_count_toward_the_minority() {
     let script = |from, to, at| {
         if from == to {
             when(to == 4, Fencing)
@@ -215,16 +219,16 @@ fn a_dead_broker_takes_no_place_in_the_minority() {
 }
 
 #[test]
-fn the_first_node_to_miss_others_and_the_last_to_see_them_return_stay() {
+fn a_node_is_not_blamed_for_noticing_an_outage_first_or_its_end_last() {
     for (nodes, first_absent) in [(3, 3), (5, 4)] {
         let script = |from, to, at| {
-            let (span, meets) = match from {
+            let (span, observation) = match from {
                 _ if from == to => (0..30_000, Fencing),
                 2 => (4000..31_000, Failure),
                 _ if from < first_absent => (5000..29_000, Failure),
                 _ => (0..0, Failure),
             };
-            when(to >= first_absent && span.contains(&at), meets)
+            when(to >= first_absent && span.contains(&at), observation)
         };
         assert_eq!(changes(nodes, script), [], "{nodes} nodes");
     }
@@ -236,7 +240,7 @@ fn leader(aside: &[i32]) -> i32 {
 }
 
 #[test]
-fn a_move_that_the_stall_follows_is_undone_and_tried_again_at_growing_intervals() {
+fn a_move_that_only_shifts_the_stall_is_undone_and_retried_at_growing_intervals() {
     for nodes in [3, 5] {
         let (changes, last) = run(nodes, 1200, |from, to, _, aside| {
             when(from == leader(aside) && from != to, Wait(2000))
@@ -302,7 +306,7 @@ fn the_node_that_serves_most_readers_stays_unless_another_serves_as_many() {
 }
 
 #[test]
-fn readers_excuse_no_single_link_and_no_stall_for_ever() {
+fn consumer_load_excuses_neither_a_single_stalled_link_nor_a_permanent_stall() {
     let stalling = |peers: &'static [i32]| {
         let script = |from, to, _, _: &[i32]| match (from, to) {
             (1, 1) => Readers(5_000_000),
@@ -327,7 +331,7 @@ fn of_two_nodes_one_steps_aside_only_for_its_disk() {
 }
 
 #[test]
-fn the_worst_fault_gets_the_place_whichever_came_first() {
+fn the_node_with_the_worst_fault_steps_aside_whichever_fault_came_first() {
     let slow_disk = Disk(DiskFault::SlowSyncs, 1000);
     for (fault, found_after) in [(Failure, 0), (Wait(9000), 5)] {
         let two_faults = |disk_from, links_from| {
@@ -345,7 +349,7 @@ fn the_worst_fault_gets_the_place_whichever_came_first() {
 }
 
 #[test]
-fn a_node_whose_disk_fails_takes_no_place() {
+fn a_node_with_a_failed_disk_does_not_count_toward_the_minority() {
     let script = |from, to, _| match (from, to) {
         (1, 1) => Disk(DiskFault::WriteErrors, 0),
         _ => when([2, 3].contains(&to) && from != to, Failure),
@@ -361,9 +365,9 @@ fn a_node_returns_once_the_others_are_as_slow() {
 
 #[test]
 fn a_node_holds_up_only_the_leaders_at_the_other_end_of_its_faults() {
-    let holdups = |peers: &'static [i32], meets| {
+    let holdups = |peers: &'static [i32], observation| {
         let (_, last) = run(5, 20, |from, to, _, _| {
-            when(to == 1 && peers.contains(&from), meets)
+            when(to == 1 && peers.contains(&from), observation)
         });
         let leaders = last.holdups[&NodeId::new(1)].iter();
         leaders

@@ -63,7 +63,7 @@ impl Edge {
 
     /// Whether `node` is the only end of this edge that is in the cover. A stall between two culprits may be caused by
     /// either.
-    fn is_only_of(&self, node: NodeId, cover: &[NodeId]) -> bool {
+    fn is_covered_only_by(&self, node: NodeId, cover: &[NodeId]) -> bool {
         self.touches(&[node])
             && self
                 .ends
@@ -166,7 +166,11 @@ impl Verdict {
             }
         }
         for &node in &cover {
-            let evidence = || stalls.iter().filter(|edge| edge.is_only_of(node, &cover));
+            let evidence = || {
+                stalls
+                    .iter()
+                    .filter(|edge| edge.is_covered_only_by(node, &cover))
+            };
             let cause = evidence().map(|edge| edge.cause).min();
             let severity = evidence().map(Edge::severity).max();
             let culprit = cause
@@ -262,7 +266,10 @@ fn drop_needless(cluster: &ClusterView, cover: &mut Vec<NodeId>, stalls: &[Edge]
     let mut nodes = cover.clone();
     nodes.sort_by_key(|node| cluster.brokers[node].aside.is_some());
     for node in nodes {
-        if !stalls.iter().any(|edge| edge.is_only_of(node, cover)) {
+        if !stalls
+            .iter()
+            .any(|edge| edge.is_covered_only_by(node, cover))
+        {
             cover.retain(|other| *other != node);
         }
     }

@@ -112,14 +112,14 @@ impl Leader {
 
     /// Handles the AlterPartition response. Pass REQUEST_TIMED_OUT if there was none. The caller may send the next
     /// attempt only once the previous one can no longer take effect.
-    pub fn on_answer(
+    pub fn on_response(
         &mut self,
         now: Instant,
         proposal: &IsrProposal,
-        answer: Result<&Registration, ErrorCode>,
+        response: Result<&Registration, ErrorCode>,
         brokers: Brokers<'_>,
     ) -> LeaderEffects {
-        let code = match answer {
+        let code = match response {
             Ok(registration) => return self.on_registration(now, registration, brokers),
             Err(code) => code,
         };

@@ -80,7 +80,7 @@ fn members(effects: &LeaderEffects) -> Vec<i32> {
 }
 
 #[test]
-fn alone_everything_durable_is_committed() {
+fn a_sole_in_sync_replica_commits_every_durable_record() {
     let mut leader = leader(&[ME], 0, 7, 1);
     assert_eq!(leader.high_watermark(), at(7));
     leader.on_append(seconds(1), at(10));
@@ -123,7 +123,7 @@ fn in_quorum_memory_a_follower_joins_only_after_it_has_synced_its_backlog() {
 }
 
 #[test]
-fn what_a_follower_has_not_synced_counts_only_in_quorum_memory() {
+fn a_followers_unsynced_records_count_only_in_quorum_memory() {
     let mut strong = leader(&[ME, TWO], 0, 7, 1);
     let mut weak = strong.clone();
     let mut memory = settings(1);
@@ -217,7 +217,7 @@ fn a_follower_below_the_start_of_the_epoch_does_not_join_whatever_the_high_water
 }
 
 #[test]
-fn a_follower_joins_only_in_the_life_that_the_metadata_knows() {
+fn a_follower_joins_only_with_the_broker_epoch_in_the_metadata() {
     let mut leader = leader(&[ME], 0, 7, 1);
     for known in [None, Some(BrokerEpoch::new(8))] {
         let effects = leader.on_fetch(seconds(1), &fetch(TWO, 7), at(0), &|_| known);
@@ -228,13 +228,13 @@ fn a_follower_joins_only_in_the_life_that_the_metadata_knows() {
 }
 
 #[test]
-fn a_follower_joins_only_after_it_deleted_what_the_leader_has_deleted() {
+fn a_follower_joins_only_after_it_reached_the_leaders_log_start_offset() {
     let mut leader = leader(&[ME], 0, 7, 1);
     let mut fetch = fetch(TWO, 7);
     let effects = leader.on_fetch(seconds(1), &fetch, at(7), &all).unwrap();
     assert_eq!(
         effects.proposal, None,
-        "its records may be others than those deleted here"
+        "its records may differ from those that the leader has deleted"
     );
     fetch.log_start = at(7);
     let effects = leader.on_fetch(seconds(1), &fetch, at(7), &all).unwrap();
@@ -242,7 +242,7 @@ fn a_follower_joins_only_after_it_deleted_what_the_leader_has_deleted() {
 }
 
 #[test]
-fn a_fetch_of_an_earlier_life_a_stranger_or_the_future_is_refused() {
+fn a_fetch_with_a_stale_broker_epoch_from_a_non_replica_or_beyond_the_log_end_is_refused() {
     let mut leader = leader(&[ME, TWO], 0, 7, 1);
     let mut later = fetch(TWO, 3);
     later.broker_epoch = BROKER_EPOCH.next();
@@ -263,7 +263,7 @@ fn a_proposed_member_counts_until_the_outcome_is_known() {
     let proposal = proposed.proposal.unwrap();
     assert_eq!(append(&mut leader, seconds(1), 9), None);
     let lost = Err(ErrorCode::RequestTimedOut);
-    let effects = leader.on_answer(seconds(2), &proposal, lost, &all);
+    let effects = leader.on_response(seconds(2), &proposal, lost, &all);
     assert_eq!(effects, LeaderEffects::default());
     let again = leader.next_check().unwrap();
     let effects = leader.check(again, &all);
@@ -271,7 +271,7 @@ fn a_proposed_member_counts_until_the_outcome_is_known() {
     assert_eq!(effects.high_watermark, None);
     // The follower was fenced meanwhile, so the controller rejects the proposal for good.
     let refused = Err(ErrorCode::IneligibleReplica);
-    let effects = leader.on_answer(seconds(3), &proposal, refused, &|_| None);
+    let effects = leader.on_response(seconds(3), &proposal, refused, &|_| None);
     assert_eq!(effects.high_watermark, Some(at(9)));
 }
 
@@ -290,7 +290,7 @@ fn a_removed_member_counts_until_the_controller_has_removed_it() {
     assert_eq!(effects.high_watermark, None);
     let proposal = effects.proposal.unwrap();
     let accepted = registration(1, &[ME]);
-    let effects = leader.on_answer(seconds(132), &proposal, Ok(&accepted), &all);
+    let effects = leader.on_response(seconds(132), &proposal, Ok(&accepted), &all);
     assert_eq!(effects.high_watermark, Some(at(9)));
 }
 
@@ -301,14 +301,14 @@ fn a_stale_proposal_waits_for_the_metadata_and_is_not_repeated() {
         .on_fetch(seconds(1), &fetch(TWO, 7), at(0), &all)
         .unwrap();
     let stale = Err(ErrorCode::InvalidUpdateVersion);
-    let effects = leader.on_answer(seconds(1), &proposed.proposal.unwrap(), stale, &all);
+    let effects = leader.on_response(seconds(1), &proposed.proposal.unwrap(), stale, &all);
     assert_eq!(effects, LeaderEffects::default());
     assert_eq!(leader.check(seconds(9), &all), LeaderEffects::default());
     assert_eq!(append(&mut leader, seconds(9), 9), None);
 }
 
 #[test]
-fn a_damaged_leader_proposes_the_others_as_long_as_there_are_any() {
+fn a_damaged_leader_resigns_only_if_the_isr_has_another_member() {
     assert_eq!(leader(&[ME], 7, 7, 1).resign(), LeaderEffects::default());
     let mut leader = leader(&[ME, TWO], 7, 7, 1);
     let effects = leader.resign();
@@ -317,13 +317,13 @@ fn a_damaged_leader_proposes_the_others_as_long_as_there_are_any() {
     assert_eq!(leader.resign(), LeaderEffects::default(), "one at a time");
     let refused = Err(ErrorCode::IneligibleReplica);
     let proposal = effects.proposal.unwrap();
-    let _ = leader.on_answer(seconds(1), &proposal, refused, &all);
+    let _ = leader.on_response(seconds(1), &proposal, refused, &all);
     assert!(!leader.has_resigned());
     assert_eq!(members(&leader.resign()), [2]);
 }
 
 #[test]
-fn whoever_left_the_isr_with_everything_is_company_and_cannot_lead_yet() {
+fn an_elr_member_is_a_complete_replica_but_the_leader_cannot_resign_to_it() {
     let mut leader = leader(&[ME], 7, 7, 1);
     assert!(!leader.has_other_complete_replica());
     let mut left = registration(1, &[ME]);
@@ -358,7 +358,7 @@ fn a_follower_whose_syncs_take_longer_than_its_fetches_stays_in_sync() {
 }
 
 #[test]
-fn the_high_watermark_waits_for_a_follower_that_is_about_to_join_and_not_for_long() {
+fn the_high_watermark_waits_briefly_for_a_follower_that_is_about_to_join() {
     let mut leader = leader(&[ME], 7, 7, 1);
     let _ = leader.on_fetch(seconds(1), &fetch(TWO, 0), at(0), &all);
     append(&mut leader, seconds(1), 8);
@@ -379,7 +379,7 @@ fn the_high_watermark_waits_for_a_follower_that_is_about_to_join_and_not_for_lon
 }
 
 #[test]
-fn records_are_deleted_where_all_live_replicas_have_deleted_them() {
+fn the_low_watermark_is_the_lowest_log_start_offset_of_the_live_replicas() {
     let mut leader = leader(&[ME, TWO], 0, 7, 1);
     let mut deleted = fetch(TWO, 7);
     deleted.log_start = at(4);
@@ -396,7 +396,7 @@ fn records_are_deleted_where_all_live_replicas_have_deleted_them() {
 }
 
 #[test]
-fn a_new_leader_says_when_it_knows_all_that_an_earlier_one_may_have_told() {
+fn a_new_leader_has_caught_up_once_its_high_watermark_reaches_the_epoch_start() {
     let mut new = leader(&[ME, TWO], 4, 10, 1);
     append(&mut new, seconds(0), 12);
     assert!(!new.has_caught_up());
@@ -408,7 +408,7 @@ fn a_new_leader_says_when_it_knows_all_that_an_earlier_one_may_have_told() {
 }
 
 #[test]
-fn a_follower_that_is_in_quorum_memory_before_its_idle_leader_stays_in_sync() {
+fn a_follower_that_switches_to_quorum_memory_before_its_idle_leader_stays_in_sync() {
     let mut leader = leader(&[ME, TWO], 7, 7, 2);
     let mut whole = fetch(TWO, 7);
     whole.durable_offset = None;

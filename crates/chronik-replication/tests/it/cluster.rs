@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_replication::{
-    Acks, Diverging, EpochRefused, FetchAnswer, FetchPosition, Follower, FollowerEffect,
-    FollowerFetch, IsrProposal, Leader, LeaderEffects, LeaderSettings, MinIsr, Registration,
+    Acks, Diverging, EpochRefused, FetchPosition, Follower, FollowerEffect, FollowerFetch,
+    IsrProposal, Leader, LeaderEffects, LeaderFetchResponse, LeaderSettings, MinIsr, Registration,
 };
 use chronik_types::{BrokerEpoch, Durability, ErrorCode, Instant, LeaderEpoch, NodeId, Offset};
 
@@ -39,7 +39,13 @@ enum Role {
 /// A message in the network. Every request gets a response; if either is lost, the response is an error.
 enum Message {
     Fetch(NodeId, BrokerEpoch, NodeId, FetchPosition),
-    Fetched(NodeId, BrokerEpoch, FetchPosition, FetchAnswer, Vec<Record>),
+    Fetched(
+        NodeId,
+        BrokerEpoch,
+        FetchPosition,
+        LeaderFetchResponse,
+        Vec<Record>,
+    ),
     Propose(NodeId, BrokerEpoch, IsrProposal),
     Proposed(
         NodeId,
@@ -111,7 +117,7 @@ impl Cluster {
             70..110 => self.fetch(at),
             110..165 => self.deliver_any(),
             165..170 => self.lose_any(),
-            170..188 => self.see(at),
+            170..188 => self.apply_next_metadata(at),
             188 => self.crash(at),
             189..192 => self.start(at),
             192 => self.controller.set_active(self.nodes[at].id, false),
@@ -130,7 +136,7 @@ impl Cluster {
             for at in 0..self.nodes.len() {
                 self.start(at);
                 while self.nodes[at].seen < self.controller.history.len() {
-                    self.see(at);
+                    self.apply_next_metadata(at);
                     self.check();
                 }
                 self.unfence(at);
@@ -142,14 +148,14 @@ impl Cluster {
                 self.deliver(0);
             }
             self.check();
-            if self.is_at_rest() {
+            if self.has_converged() {
                 return;
             }
         }
-        panic!("I12: no rest\n{}", self.describe());
+        panic!("I12: the partition does not converge\n{}", self.describe());
     }
 
-    fn is_at_rest(&self) -> bool {
+    fn has_converged(&self) -> bool {
         let all = self.committed.len();
         let is_done = |node: &Node| node.log.end() == all && index(node.high_watermark()) == all;
         self.controller.newest().registration.isr.len() == self.nodes.len()
@@ -224,13 +230,13 @@ impl Cluster {
             .seen
             .checked_sub(1)
             .map(|last| &self.controller.history[last]);
-        if seen.is_some_and(|seen| node.broker_epoch == Some(seen.lives[&node.id].0)) {
+        if seen.is_some_and(|seen| node.broker_epoch == Some(seen.brokers_by_id[&node.id].0)) {
             self.controller.set_active(node.id, true);
         }
     }
 
     /// The node applies the next state of the metadata.
-    fn see(&mut self, at: usize) {
+    fn apply_next_metadata(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         let Some(metadata) = self.controller.history.get(node.seen) else {
             return;
@@ -239,7 +245,7 @@ impl Cluster {
             return;
         };
         node.seen += 1;
-        if metadata.lives[&node.id].0 != broker_epoch {
+        if metadata.brokers_by_id[&node.id].0 != broker_epoch {
             // This metadata is about an earlier broker epoch of the node, so the node takes no role from it.
             return;
         }
@@ -312,11 +318,11 @@ impl Cluster {
         }
         let which = self.random.below(self.network.len());
         let outcome = match self.network.remove(which) {
-            Message::Fetch(node, broker_epoch, _, asked)
-            | Message::Fetched(node, broker_epoch, asked, _, _) => Message::Fetched(
+            Message::Fetch(node, broker_epoch, _, requested)
+            | Message::Fetched(node, broker_epoch, requested, _, _) => Message::Fetched(
                 node,
                 broker_epoch,
-                asked,
+                requested,
                 failed(ErrorCode::NetworkException),
                 vec![],
             ),
@@ -333,38 +339,43 @@ impl Cluster {
 
     fn deliver(&mut self, which: usize) {
         match self.network.remove(which) {
-            Message::Fetch(node, broker_epoch, leader, asked) => {
+            Message::Fetch(node, broker_epoch, leader, requested) => {
                 let at = self.at(leader);
-                let (answer, records) = self.serve(at, node, broker_epoch, &asked);
-                self.network
-                    .push(Message::Fetched(node, broker_epoch, asked, answer, records));
+                let (response, records) = self.serve(at, node, broker_epoch, &requested);
+                self.network.push(Message::Fetched(
+                    node,
+                    broker_epoch,
+                    requested,
+                    response,
+                    records,
+                ));
             }
-            Message::Fetched(node, broker_epoch, asked, answer, records) => {
+            Message::Fetched(node, broker_epoch, requested, response, records) => {
                 let at = self.at(node);
                 if self.nodes[at].broker_epoch == Some(broker_epoch) {
-                    self.nodes[at].take(self.now, &asked, &answer, records);
+                    self.nodes[at].take(self.now, &requested, &response, records);
                 }
             }
             Message::Propose(node, broker_epoch, proposal) => {
-                let is_registered = self.controller.newest().lives[&node].0 == broker_epoch;
-                let answer = if is_registered {
+                let is_registered = self.controller.newest().brokers_by_id[&node].0 == broker_epoch;
+                let response = if is_registered {
                     self.controller.alter(node, &proposal)
                 } else {
                     Err(ErrorCode::StaleBrokerEpoch)
                 };
                 self.network
-                    .push(Message::Proposed(node, broker_epoch, proposal, answer));
+                    .push(Message::Proposed(node, broker_epoch, proposal, response));
             }
-            Message::Proposed(node, broker_epoch, proposal, answer) => {
+            Message::Proposed(node, broker_epoch, proposal, response) => {
                 let at = self.at(node);
                 let node = &mut self.nodes[at];
                 if let Role::Leader(leader) = &mut node.role
                     && node.broker_epoch == Some(broker_epoch)
                 {
                     let metadata = &self.controller.history[node.seen - 1];
-                    let answer = answer.as_ref().map_err(|code| *code);
+                    let response = response.as_ref().map_err(|code| *code);
                     let brokers = |id| metadata.active(id);
-                    let effects = leader.on_answer(self.now, &proposal, answer, &brokers);
+                    let effects = leader.on_response(self.now, &proposal, response, &brokers);
                     self.send_proposal(at, effects);
                 }
             }
@@ -377,31 +388,31 @@ impl Cluster {
         at: usize,
         from: NodeId,
         broker_epoch: BrokerEpoch,
-        asked: &FetchPosition,
-    ) -> (FetchAnswer, Vec<Record>) {
+        requested: &FetchPosition,
+    ) -> (LeaderFetchResponse, Vec<Record>) {
         let node = &mut self.nodes[at];
         let Role::Leader(leader) = &mut node.role else {
             return (failed(ErrorCode::NotLeaderOrFollower), vec![]);
         };
-        match leader.check_epoch(Some(asked.leader_epoch)) {
+        match leader.check_epoch(Some(requested.leader_epoch)) {
             Err(EpochRefused::Fenced) => return (failed(ErrorCode::FencedLeaderEpoch), vec![]),
             Err(EpochRefused::Unknown) => return (failed(ErrorCode::UnknownLeaderEpoch), vec![]),
             Ok(()) => {}
         }
-        let mut answer = FetchAnswer {
+        let mut response = LeaderFetchResponse {
             error: ErrorCode::None,
             diverging: None,
             high_watermark: Some(leader.high_watermark()),
             log_start: Some(offset(node.log.start)),
             has_records: false,
         };
-        let from_offset = index(asked.fetch_offset);
-        let end = asked
+        let from_offset = index(requested.fetch_offset);
+        let end = requested
             .last_fetched_epoch
             .map(|epoch| (epoch, node.log.epoch_end(epoch)));
-        answer.diverging = match end {
+        response.diverging = match end {
             Some((asked_epoch, Some((epoch, end)))) => {
-                let diverges = epoch < asked_epoch || end < asked.fetch_offset;
+                let diverges = epoch < asked_epoch || end < requested.fetch_offset;
                 diverges.then_some(Diverging {
                     epoch,
                     end_offset: end,
@@ -410,21 +421,21 @@ impl Cluster {
             _ => None,
         };
         if from_offset < node.log.start || matches!(end, Some((_, None))) {
-            answer.error = ErrorCode::OffsetOutOfRange;
-            return (answer, vec![]);
+            response.error = ErrorCode::OffsetOutOfRange;
+            return (response, vec![]);
         }
-        if answer.diverging.is_some() {
-            return (answer, vec![]);
+        if response.diverging.is_some() {
+            return (response, vec![]);
         }
         let fetch = FollowerFetch {
             node: from,
             broker_epoch,
-            fetch_offset: asked.fetch_offset,
+            fetch_offset: requested.fetch_offset,
             durable_offset: match self.settings.durability {
-                Durability::QuorumFsync => asked.durable_offset,
+                Durability::QuorumFsync => requested.durable_offset,
                 Durability::QuorumMemory => None,
             },
-            log_start: asked.log_start,
+            log_start: requested.log_start,
             cleanup: chronik_replication::CleanupReport::default(),
         };
         let metadata = &self.controller.history[node.seen - 1];
@@ -434,12 +445,12 @@ impl Cluster {
             Ok(effects) => effects,
             Err(_) => return (failed(ErrorCode::NotLeaderOrFollower), vec![]),
         };
-        answer.high_watermark = Some(leader.high_watermark());
+        response.high_watermark = Some(leader.high_watermark());
         let upto = self.random.between(from_offset, node.log.end());
         let records = node.log.records[from_offset..upto].to_vec();
-        answer.has_records = !records.is_empty();
+        response.has_records = !records.is_empty();
         self.send_proposal(at, effects);
-        (answer, records)
+        (response, records)
     }
 
     fn at(&self, node: NodeId) -> usize {
@@ -499,7 +510,7 @@ impl Cluster {
             let end = self.committed.len();
             assert!(
                 log.synced >= end && log.holds(&self.committed, end),
-                "I1, I6: {member} may lead and has not everything below {end}\n{}",
+                "I1, I6: {member} may be elected but lacks records below {end}\n{}",
                 self.describe()
             );
         }
@@ -532,15 +543,15 @@ impl Node {
     fn take(
         &mut self,
         now: Instant,
-        asked: &FetchPosition,
-        answer: &FetchAnswer,
+        requested: &FetchPosition,
+        response: &LeaderFetchResponse,
         records: Vec<Record>,
     ) {
         let Role::Follower(follower, _) = &mut self.role else {
             return;
         };
         let log = &mut self.log;
-        match log.as_follower(|log| follower.on_answer(now, asked, answer, log)) {
+        match log.as_follower(|log| follower.on_response(now, requested, response, log)) {
             FollowerEffect::None | FollowerEffect::Pause(_) | FollowerEffect::AwaitMetadata => {
                 return;
             }
@@ -588,8 +599,8 @@ fn lead_or_follow(
     }
 }
 
-fn failed(error: ErrorCode) -> FetchAnswer {
-    FetchAnswer {
+fn failed(error: ErrorCode) -> LeaderFetchResponse {
+    LeaderFetchResponse {
         error,
         diverging: None,
         high_watermark: None,

@@ -11,12 +11,15 @@ pub(crate) struct Metadata {
     pub(crate) registration: Registration,
     pub(crate) leader: Option<NodeId>,
     /// The registered broker epoch of every broker, and whether it is unfenced.
-    pub(crate) lives: BTreeMap<NodeId, (BrokerEpoch, bool)>,
+    pub(crate) brokers_by_id: BTreeMap<NodeId, (BrokerEpoch, bool)>,
 }
 
 impl Metadata {
     pub(crate) fn active(&self, node: NodeId) -> Option<BrokerEpoch> {
-        let broker_epoch = self.lives.get(&node).filter(|broker_epoch| broker_epoch.1);
+        let broker_epoch = self
+            .brokers_by_id
+            .get(&node)
+            .filter(|broker_epoch| broker_epoch.1);
         broker_epoch.map(|broker_epoch| broker_epoch.0)
     }
 }
@@ -37,13 +40,13 @@ impl Controller {
             isr: nodes.to_vec(),
             elr: vec![],
         };
-        let lives = nodes
+        let brokers_by_id = nodes
             .iter()
             .map(|node| (*node, (BrokerEpoch::new(0), true)));
         let first = Metadata {
             registration,
             leader: nodes.first().copied(),
-            lives: lives.collect(),
+            brokers_by_id: brokers_by_id.collect(),
         };
         Self {
             min_isr,
@@ -63,7 +66,7 @@ impl Controller {
     }
 
     pub(crate) fn set_active(&mut self, node: NodeId, active: bool) {
-        let (broker_epoch, was_active) = self.newest().lives[&node];
+        let (broker_epoch, was_active) = self.newest().brokers_by_id[&node];
         if active != was_active {
             self.set_broker_epoch(node, (broker_epoch, active));
         }
@@ -71,7 +74,7 @@ impl Controller {
 
     fn set_broker_epoch(&mut self, node: NodeId, broker_epoch: (BrokerEpoch, bool)) {
         let mut next = self.newest().clone();
-        next.lives.insert(node, broker_epoch);
+        next.brokers_by_id.insert(node, broker_epoch);
         let mut isr = next.registration.isr.clone();
         isr.retain(|member| broker_epoch.1 || *member != node);
         self.change(next, isr);

@@ -92,15 +92,15 @@ impl Log {
     }
 
     /// Returns the epoch and its end offset, as OffsetForLeaderEpoch does.
-    pub(crate) fn epoch_end(&self, asked: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+    pub(crate) fn epoch_end(&self, requested: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let epochs = self.epochs();
-        if epochs.last().is_none_or(|last| last.0 < asked) {
+        if epochs.last().is_none_or(|last| last.0 < requested) {
             return None;
         }
-        let end = epochs.iter().find(|entry| entry.0 > asked);
-        let found = epochs.iter().rfind(|entry| entry.0 <= asked);
+        let end = epochs.iter().find(|entry| entry.0 > requested);
+        let found = epochs.iter().rfind(|entry| entry.0 <= requested);
         let end = end.map_or_else(|| self.end(), |entry| entry.1);
-        Some((found.map_or(asked, |entry| entry.0), offset(end)))
+        Some((found.map_or(requested, |entry| entry.0), offset(end)))
     }
 
     pub(crate) fn as_leader(&self) -> LeaderLog {

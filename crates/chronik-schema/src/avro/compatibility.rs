@@ -80,15 +80,15 @@ impl<'a> Checker<'a> {
         }
         // Only named types can be recursive, so only they are cached. Fields that share an unnamed type each get their
         // own finding.
-        let is_remembered =
+        let is_cached =
             self.readers[reader].named.is_some() && self.writers[writer].named.is_some();
-        if is_remembered {
+        if is_cached {
             self.verdicts.insert((reader, writer), true);
         }
         self.depth += 1;
         let verdict = self.compare(reader, writer)?;
         self.depth -= 1;
-        if is_remembered && !verdict {
+        if is_cached && !verdict {
             self.verdicts.insert((reader, writer), false);
             self.failures.push((reader, writer));
         }

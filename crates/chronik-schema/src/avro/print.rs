@@ -217,7 +217,7 @@ fn sorted(json: &Json) -> Json {
 fn sorted_members(members: &Properties) -> Properties {
     let sort_value = |(key, value): (&String, &Json)| (key.clone(), sorted(value));
     let mut members: Properties = members.iter().map(sort_value).collect();
-    members.sort_by(|one, _, other, _| one.encode_utf16().cmp(other.encode_utf16()));
+    members.sort_by(|key, _, other, _| key.encode_utf16().cmp(other.encode_utf16()));
     members
 }
 

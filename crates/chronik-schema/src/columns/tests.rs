@@ -38,7 +38,7 @@ fn shown(format: Format, text: &str, payload: &[u8]) -> String {
 }
 
 #[test]
-fn avro_has_typed_columns_but_for_unions_and_recursion() {
+fn avro_columns_are_typed_except_for_unions_and_recursion() {
     let text = r#"{"type":"record","name":"R","fields":[
         {"name":"n","type":["null","int"]},
         {"name":"either","type":["int","string"]},

@@ -204,7 +204,7 @@ impl Engine {
             let alphabet = Alphabet::of(&hir);
             let hir = alphabet
                 .as_ref()
-                .map_or_else(|| hir.clone(), |it| it.rewrite(&hir));
+                .map_or_else(|| hir.clone(), |alphabet| alphabet.rewrite(&hir));
             self.bytes += alphabet.as_ref().map_or(0, Alphabet::bytes);
             parts.push((self.build(&hir, bytes_max)?, alphabet, must_match));
         }

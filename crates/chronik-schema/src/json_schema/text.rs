@@ -45,7 +45,7 @@ fn write(out: &mut String, json: &Json, style: Style) {
             let mut members: Vec<_> = members.iter().collect();
             if style != Style::Canonical {
                 members
-                    .sort_by(|(one, _), (other, _)| one.encode_utf16().cmp(other.encode_utf16()));
+                    .sort_by(|(key, _), (other, _)| key.encode_utf16().cmp(other.encode_utf16()));
             }
             out.push('{');
             for (index, (key, value)) in members.into_iter().enumerate() {

@@ -98,7 +98,9 @@ fn compile_patterns(graph: &Graph) -> Result<Patterns, Invalid> {
     for node in &graph.nodes {
         match &node.shape {
             Shape::String(strings) => of_strings.extend(&strings.pattern),
-            Shape::Object(objects) => of_names.extend(objects.patterns.iter().map(|it| &it.0)),
+            Shape::Object(objects) => {
+                of_names.extend(objects.patterns.iter().map(|entry| &entry.0))
+            }
             _ => {}
         }
     }

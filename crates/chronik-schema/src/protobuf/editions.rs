@@ -62,10 +62,16 @@ pub(super) fn lower(file: &mut File) -> Result<(), Invalid> {
         ));
     }
     let options = FileOptions::decode(file.options()).ok();
-    let inherited = options.and_then(|it| it.features).unwrap_or_default();
+    let inherited = options
+        .and_then(|options| options.features)
+        .unwrap_or_default();
     let mut parts = Parts {
         needs_proto2: !file.extensions.is_empty(),
-        fields: file.extensions.iter_mut().map(|it| (it, false)).collect(),
+        fields: file
+            .extensions
+            .iter_mut()
+            .map(|field| (field, false))
+            .collect(),
         entries: BTreeSet::new(),
         inherited,
     };
@@ -120,7 +126,7 @@ impl Features {
     /// Merges a field's features over the file's. The supported editions allow field features only at these two levels.
     fn of_field(self, field: &Field) -> Self {
         let own = FieldOptions::decode(field.options()).ok();
-        let own = own.and_then(|it| it.features).unwrap_or_default();
+        let own = own.and_then(|options| options.features).unwrap_or_default();
         Self {
             presence: own.presence.or(self.presence),
             repeated_encoding: own.repeated_encoding.or(self.repeated_encoding),
@@ -145,14 +151,14 @@ impl<'a> Parts<'a> {
     fn add(&mut self, messages: &'a mut [Message], enums: &[Enum]) {
         for enumeration in enums {
             let own = EnumOptions::decode(enumeration.options()).ok();
-            let own = own.and_then(|it| it.features?.enum_type);
+            let own = own.and_then(|options| options.features?.enum_type);
             self.needs_proto2 |= own.or(self.inherited.enum_type) == Some(CLOSED);
         }
         for message in messages {
             self.needs_proto2 |=
                 !message.extension_ranges.is_empty() || !message.extensions.is_empty();
             let options = prost_types::MessageOptions::decode(message.options());
-            let is_entry = options.is_ok_and(|it| it.map_entry());
+            let is_entry = options.is_ok_and(|options| options.map_entry());
             self.entries
                 .extend(is_entry.then(|| message.name().to_owned()));
             let fields = message.fields.iter_mut().chain(&mut message.extensions);

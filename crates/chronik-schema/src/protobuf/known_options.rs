@@ -166,7 +166,9 @@ fn decode_value(kind: &Kind, occurrences: &[Raw]) -> Option<Value> {
         }
         (Text, Raw::Bytes(bytes)) => Value::String(bytes.to_vec()),
         (Repeated(kind), _) => {
-            let items = occurrences.chunks(1).map(|one| decode_value(kind, one));
+            let items = occurrences
+                .chunks(1)
+                .map(|occurrence| decode_value(kind, occurrence));
             Value::List(items.collect::<Option<_>>()?)
         }
         (Message(table), Raw::Bytes(_)) => {

@@ -80,7 +80,7 @@ pub(super) fn sort(file: &mut File) {
 
 /// Prints a resolved file in a form that is equal for the file and for its descriptor. The order of fields is
 /// significant.
-pub(super) fn essence(mut file: File, custom: CustomOptions) -> String {
+pub(super) fn comparable_text(mut file: File, custom: CustomOptions) -> String {
     walk(&mut file, &mut |node| match node {
         Node::Field(Field { name, options, .. }) => {
             // Some generators write the default JSON name of every field into the descriptor, so it is dropped here.
@@ -101,7 +101,7 @@ pub(super) fn option_names(mut file: File) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     walk(&mut file, &mut |node| {
         if let Node::Options(settings) = node {
-            names.extend(settings.iter().map(|it| it.name.clone()));
+            names.extend(settings.iter().map(|setting| setting.name.clone()));
         }
     });
     names.retain(|name| name != "deprecated" && name != "optimize_for");
@@ -115,10 +115,12 @@ pub(super) fn drop_annotations(file: &mut File, kept: &BTreeSet<String>) {
     walk(file, &mut |node| match node {
         Node::Types(Types { enums, extends, .. }) => {
             extends.retain(|extend| !extend.extendee.full.starts_with(".google.protobuf."));
-            enums.iter_mut().for_each(|it| it.reserved.clear());
+            enums
+                .iter_mut()
+                .for_each(|enumeration| enumeration.reserved.clear());
         }
         Node::Options(settings) => {
-            settings.retain(|it| kept.contains(&it.name) || it.is("default"))
+            settings.retain(|setting| kept.contains(&setting.name) || setting.is("default"))
         }
         Node::Message(_) | Node::Field(_) => {}
     });
@@ -199,7 +201,8 @@ fn restore_maps(message: &mut Message, entries: Entries) {
         mark_entries(message);
     }
     let nested = message.types.messages.iter().rev();
-    let nested = nested.take_while(|it| entries != Entries::Trailing || entry_types(it).is_some());
+    let nested =
+        nested.take_while(|nested| entries != Entries::Trailing || entry_types(nested).is_some());
     let maps = nested.filter_map(|entry| Some((entry.full_name.clone(), map_type(entry)?)));
     let maps: BTreeMap<_, _> = maps.collect();
     let mut restored = BTreeSet::new();
@@ -214,17 +217,22 @@ fn restore_maps(message: &mut Message, entries: Entries) {
     let nested = &mut message.types.messages;
     nested.retain(|nested| !restored.contains(&nested.full_name));
     if entries != Entries::Trailing {
-        nested.retain(|it| !(it.name.starts_with(GROUP_PLACEHOLDER) && it.fields.is_empty()));
+        nested.retain(|nested| {
+            !(nested.name.starts_with(GROUP_PLACEHOLDER) && nested.fields.is_empty())
+        });
     }
 }
 
 /// Adds the option `map_entry` to messages that look like map entries, because Karapace stores the entries of a
 /// descriptor's maps as ordinary messages.
 fn mark_entries(message: &mut Message) {
-    let names = message.fields.iter().map(|it| map_entry_name(&it.name));
+    let names = message
+        .fields
+        .iter()
+        .map(|field| map_entry_name(&field.name));
     let names: BTreeSet<_> = names.collect();
     for entry in &mut message.types.messages {
-        let fields = entry.fields.iter().map(|it| (&*it.name, it.label));
+        let fields = entry.fields.iter().map(|field| (&*field.name, field.label));
         let is_entry = names.contains(&entry.name)
             && entry.oneofs.is_empty()
             && entry.types.messages.is_empty()

@@ -167,7 +167,7 @@ fn a_descriptor_of_protoc_matches_its_text() {
 }
 
 #[test]
-fn custom_options_count_only_between_texts() {
+fn custom_options_are_compared_only_if_both_schemas_are_text() {
     let custom = schema(&ORDER.replace("packed = false", "packed = false, (acme.unit) = 1"));
     assert!(schema(&entry_last()).is_equivalent(&custom));
     assert!(!schema(ORDER).is_equivalent(&custom));
@@ -212,14 +212,14 @@ fn every_built_in_file_links() {
 }
 
 #[test]
-fn a_name_means_the_innermost_type() {
+fn a_type_name_resolves_to_the_innermost_scope() {
     let text = proto3("package a.b; message T {} message M { message T {} T x = 1; b.T y = 2; }");
     let normalized = schema(&text).normalized();
     assert!(normalized.contains(".a.b.M.T x") && normalized.contains(".a.b.T y"));
 }
 
 #[test]
-fn each_change_breaks_its_rule_or_none() {
+fn each_schema_change_breaks_exactly_the_expected_rules() {
     #[rustfmt::skip]
     let cases: &[(&str, &str, &[&str])] = &[
         ("int32 a = 1;", "uint64 b = 1; string c = 2;", &[]),
@@ -428,7 +428,7 @@ fn a_descriptor_whose_messages_have_other_indexes_is_another_schema() {
 }
 
 #[test]
-fn the_descriptor_of_an_edition_is_stored_in_a_syntax_with_its_meaning() {
+fn an_editions_descriptor_is_stored_as_equivalent_proto2_or_proto3() {
     let text = proto3("message M { int32 a = 1; repeated int32 b = 2; map<string, M> c = 3; }");
     let edition = |edition, features: &[(usize, [u8; 2])]| {
         descriptor_of(&text, |file| {

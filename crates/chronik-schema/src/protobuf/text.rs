@@ -311,11 +311,11 @@ impl<'a> Reader<'a> {
         let mut statements = Vec::new();
         for items in offsets.into_iter().map(statement) {
             let (names, ranges) =
-                (items?.into_iter()).partition(|it| matches!(it, Reserved::Name(_)));
+                (items?.into_iter()).partition(|item| matches!(item, Reserved::Name(_)));
             statements.extend(
                 [ranges, names]
                     .into_iter()
-                    .filter(|it: &Vec<_>| !it.is_empty()),
+                    .filter(|statement: &Vec<_>| !statement.is_empty()),
             );
         }
         Ok(statements)

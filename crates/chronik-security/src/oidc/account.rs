@@ -133,8 +133,10 @@ pub(super) fn check_successor(before: &Principal, after: &Principal) -> Result<(
     if before != after {
         return Err(format!("the account is now {after}"));
     }
-    let kept = after.groups().principals();
-    match (before.groups().principals().iter()).find(|group| kept.binary_search(group).is_err()) {
+    let current_groups = after.groups().principals();
+    match (before.groups().principals().iter())
+        .find(|group| current_groups.binary_search(group).is_err())
+    {
         Some(lost) => Err(format!("the account is no longer in {lost}")),
         None => Ok(()),
     }

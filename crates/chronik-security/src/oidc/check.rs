@@ -231,18 +231,18 @@ fn denies_people(acl: &Acl) -> bool {
 
 /// Whether a DENY and an ALLOW, in this order, can apply to the same request. A DENY of Describe or DescribeConfigs
 /// overlaps with any operation, because other operations imply those two.
-fn overlap(one: &Acl, other: &Acl) -> bool {
+fn overlap(deny: &Acl, allow: &Acl) -> bool {
     let covers = |wide: &Acl, narrow: &Acl| match wide.pattern_type {
         PatternType::Literal => wide.name == WILDCARD || wide.name == narrow.name,
         PatternType::Prefixed => narrow.name.starts_with(&wide.name),
     };
-    one.resource_type == other.resource_type
-        && (covers(one, other) || covers(other, one))
+    deny.resource_type == allow.resource_type
+        && (covers(deny, allow) || covers(allow, deny))
         && (matches!(
-            one.operation,
+            deny.operation,
             AclOperation::Describe | AclOperation::DescribeConfigs
-        ) || one.operation == other.operation
-            || [one.operation, other.operation].contains(&AclOperation::All))
+        ) || deny.operation == allow.operation
+            || [deny.operation, allow.operation].contains(&AclOperation::All))
 }
 
 /// Whether the ACL allows more than reading one named resource.

@@ -54,7 +54,7 @@ impl SampledRate {
 
     /// Like [`Self::expire`], but keeps samples until the rate is within the limit. A single amount can then be worth
     /// many windows without raising the long-term average above the limit.
-    pub(super) fn expire_paid(&mut self, now: Instant, limit: f64, window: Window) {
+    pub(super) fn expire_if_within_limit(&mut self, now: Instant, limit: f64, window: Window) {
         while self.is_oldest_expired(now, window) && self.throttle(now, limit, window).is_zero() {
             self.samples.pop_front();
         }
@@ -148,11 +148,11 @@ mod tests {
     }
 
     #[test]
-    fn an_excess_that_outlasts_the_window_is_kept_until_it_is_paid() {
+    fn a_large_sample_is_kept_past_the_window_until_the_rate_is_within_the_limit() {
         let mut rate = SampledRate::default();
         rate.record(at(0), 30.0 * MB, WINDOW);
         let mut throttle_at = |ms| {
-            rate.expire_paid(at(ms), MB, WINDOW);
+            rate.expire_if_within_limit(at(ms), MB, WINDOW);
             (
                 rate.throttle(at(ms), MB, WINDOW).as_secs(),
                 rate.samples.len(),

@@ -88,7 +88,7 @@ impl RequestQuota {
     pub fn admit_fetch(&self) -> Option<usize> {
         let (key, window) = (QuotaKey::ConsumerByteRate, self.quotas.windows.rates);
         let measured = self.update(key, &self.quotas.fetch, |rate, now, limit| {
-            rate.expire_paid(now, limit, window);
+            rate.expire_if_within_limit(now, limit, window);
             // A small remainder is rounded up, so that it does not turn into many tiny responses.
             let bytes = rate.remaining(now, limit, window).max(limit / 10.0);
             (rate.throttle(now, limit, window), bytes.ceil() as usize)
@@ -109,7 +109,7 @@ impl RequestQuota {
     pub fn admit_live_fetch(&self, backlog_bytes: usize) -> bool {
         let (key, window) = (QuotaKey::ConsumerByteRate, self.quotas.windows.rates);
         let remaining = self.update(key, &self.quotas.live_fetch, |rate, now, limit| {
-            rate.expire_paid(now, limit * LIVE_SHARE, window);
+            rate.expire_if_within_limit(now, limit * LIVE_SHARE, window);
             rate.remaining(now, limit * LIVE_SHARE, window)
         });
         let is_live =
@@ -124,7 +124,7 @@ impl RequestQuota {
     pub fn record_fetch(&self, bytes: usize) {
         let (key, window) = (QuotaKey::ConsumerByteRate, self.quotas.windows.rates);
         let throttle = self.update(key, &self.quotas.fetch, |rate, now, limit| {
-            rate.expire_paid(now, limit, window);
+            rate.expire_if_within_limit(now, limit, window);
             rate.record(now, bytes as f64, window);
             rate.throttle(now, limit, window)
         });

@@ -26,7 +26,7 @@ pub struct Jwks {
     config: OAuthConfig,
     location: Location,
     state: watch::Sender<State>,
-    is_wanted: Notify,
+    refresh_requested: Notify,
 }
 
 #[derive(Clone, Default)]
@@ -62,7 +62,7 @@ impl Jwks {
             config,
             location,
             state: watch::Sender::default(),
-            is_wanted: Notify::new(),
+            refresh_requested: Notify::new(),
         })
     }
 
@@ -78,7 +78,7 @@ impl Jwks {
         let mut states = self.state.subscribe();
         let keys = Arc::clone(&states.borrow().keys);
         match verify(&keys) {
-            Err(TokenError::UnknownKey) => self.is_wanted.notify_one(),
+            Err(TokenError::UnknownKey) => self.refresh_requested.notify_one(),
             decided => return decided.map_err(Failure::InvalidToken),
         }
         let fresh = states.wait_for(|state| state.is_failing || state.fetched >= arrived);
@@ -106,7 +106,7 @@ impl Jwks {
                         is_failing: false,
                     });
                     backoff = config.backoff;
-                    let wanted = self.is_wanted.notified();
+                    let wanted = self.refresh_requested.notified();
                     if tokio::time::timeout(config.refresh, wanted).await.is_ok() {
                         clock.sleep_until(began + ON_DEMAND_SPACING).await;
                     }

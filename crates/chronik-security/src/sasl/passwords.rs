@@ -77,7 +77,7 @@ impl PasswordChecker {
         if candidates.is_empty() {
             return Err(Failure::InvalidCredentials);
         }
-        if let Some(mechanism) = self.recall(user, password, &candidates) {
+        if let Some(mechanism) = self.find_cached(user, password, &candidates) {
             return Ok(mechanism);
         }
         let queue = self.queue_of(address).ok_or(BUSY)?;
@@ -90,7 +90,7 @@ impl PasswordChecker {
         let turn = tokio::time::timeout(WAIT_MAX, turn).await;
         let (_first_of_address, mut worker) = turn.map_err(|_| BUSY)?;
         // Another connection of the same client may have been verified meanwhile.
-        if let Some(mechanism) = self.recall(user, password, &candidates) {
+        if let Some(mechanism) = self.find_cached(user, password, &candidates) {
             return Ok(mechanism);
         }
         self.clock.sleep_until(*worker).await;
@@ -128,7 +128,7 @@ impl PasswordChecker {
         .await
     }
 
-    fn recall(&self, user: &str, password: &str, all: &[Candidate]) -> Option<ScramMechanism> {
+    fn find_cached(&self, user: &str, password: &str, all: &[Candidate]) -> Option<ScramMechanism> {
         let known = self.verified.lock().get(user).cloned().unwrap_or_default();
         let mut all = all.iter();
         let found = all.find(|(_, stored)| keys::is_equal(&fingerprint(stored, password), &known));

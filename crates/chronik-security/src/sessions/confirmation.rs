@@ -56,8 +56,8 @@ impl Renewal {
     pub fn advance(&mut self, holder: NodeId, has_succeeded: bool) {
         self.generation = self.generation.saturating_add(1);
         self.holders.retain(|other| *other != holder);
-        let place = if has_succeeded { 0 } else { self.holders.len() };
-        self.holders.insert(place, holder);
+        let position = if has_succeeded { 0 } else { self.holders.len() };
+        self.holders.insert(position, holder);
     }
 }
 

@@ -81,7 +81,8 @@ impl Handler for Metadata {
                 }
             }
         }
-        let lists_itself = lists_itself(stage, features::suffice(&image), wants_all);
+        let lists_itself =
+            lists_itself(stage, features::supports_cluster_levels(&image), wants_all);
         // No broker is active while a cluster starts. Without a controller id, librdkafka's admin client would wait for
         // its next periodic refresh, so this node names itself and holds the request until it is ready.
         let stand_in = (lists_itself && stage < Stage::Ready).then_some(node.config.node_id);

@@ -73,7 +73,7 @@ impl GroupCoordinator {
             offset_metadata_max: groups.offset_metadata_bytes_max,
             offsets_retention: groups.offsets_retention,
             offsets_retention_check_interval: groups.offsets_retention_check,
-            room: Arc::new(CoordinatorMemory::new(bytes)),
+            memory_budget: Arc::new(CoordinatorMemory::new(bytes)),
             hash_seed: env.rng.next_u64(),
             ..Settings::default()
         };
@@ -183,7 +183,7 @@ impl GroupCoordinator {
 
     /// The memory budget of all groups.
     pub(crate) fn memory(&self) -> &CoordinatorMemory {
-        &self.runtime.settings.room
+        &self.runtime.settings.memory_budget
     }
 
     /// For each limit of a shard: its name, the usage of the fullest loaded shard, and the limit.

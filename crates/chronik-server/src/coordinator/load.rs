@@ -302,7 +302,7 @@ impl<S: ServedShard> Loaded<S> {
             }
             Err(ReadError::Corrupt { .. }) if leads => return self.skip_corrupt(partition, upto),
             // A bad sector fails on every read.
-            Err(ReadError::File(error)) if leads && error.is_of_device() => {
+            Err(ReadError::File(error)) if leads && error.is_device_failure() => {
                 if self.failures == RETRIES {
                     return self.skip_corrupt(partition, upto);
                 }
@@ -359,7 +359,7 @@ impl<S: ServedShard> Loaded<S> {
             Ok(read) => leads && !partition.looks_intact(self.next, read),
             Err(ReadError::Corrupt { .. }) => leads,
             Err(ReadError::File(error)) => {
-                leads && error.is_of_device() && self.failures == RETRIES
+                leads && error.is_device_failure() && self.failures == RETRIES
             }
             Err(_) => false,
         };

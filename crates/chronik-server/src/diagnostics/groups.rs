@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chronik_client::Client;
 use chronik_client::each_node::Unavailable;
 use chronik_controller::MetadataImage;
-use chronik_findings::groups::{GroupSample, LogFacts, Position};
+use chronik_findings::groups::{GroupSample, LogInfo, Position};
 use chronik_findings::report::{Logs, Query};
 use chronik_findings::{Finding, Now, Subject};
 use chronik_types::{NodeId, Offset, PartitionId, TRANSACTION_STATE};
@@ -23,7 +23,7 @@ const BATCH_OFFSETS: usize = 4000;
 #[derive(Default)]
 struct LeaderQuery<'a> {
     topics: Vec<(String, Vec<Position>)>,
-    slots: Vec<&'a mut Option<LogFacts>>,
+    slots: Vec<&'a mut Option<LogInfo>>,
 }
 
 impl Diagnostics {

@@ -49,7 +49,7 @@ fn check_certificate(config: &NodeConfig, listener: &TlsListener, now: u64) -> R
         .listeners
         .iter()
         .find(|own| own.name == listener.name);
-    let endpoint = own.map(|own| config.told_of(own));
+    let endpoint = own.map(|own| config.advertised_endpoint(own));
     let host = endpoint.filter(|own| !own.is_wildcard());
     stores.check_own(host.map(|own| own.host.as_str()), now)
 }

@@ -53,7 +53,7 @@ pub(super) fn advertised(config: &NodeConfig, bound: &[SocketAddr]) -> Vec<Endpo
     let listeners = config.listeners.iter().zip(bound);
     listeners
         .map(|(listener, bound)| {
-            let mut endpoint = config.told_of(listener).clone();
+            let mut endpoint = config.advertised_endpoint(listener).clone();
             if endpoint.port == 0 {
                 endpoint.port = bound.port();
             }

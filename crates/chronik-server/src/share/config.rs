@@ -7,7 +7,7 @@ use chronik_controller::group_config::{
     BACKOFF, BACKOFF_LIMIT, BACKOFF_MAX, BACKOFF_MODE, DEAD_LETTER_TOPIC, parse_duration,
 };
 use chronik_coordinator::{DeliverySettings, ReleaseBackoff};
-use chronik_settings::{NodeConfig, OfGroup};
+use chronik_settings::{GroupSettingsLookup, NodeConfig};
 use chronik_types::{GroupProtocol, IsolationLevel};
 
 /// The level of `share.version` that adds dead-letter topics.
@@ -37,7 +37,7 @@ impl ShareConfig {
     }
 
     pub(super) fn of(image: &MetadataImage, config: &NodeConfig, group: &str) -> Self {
-        let group = OfGroup::new(image, config, group);
+        let group = GroupSettingsLookup::new(image, config, group);
         let has_level = Self::allows_dead_letters(image);
         let topic =
             Some(group.text(DEAD_LETTER_TOPIC)).filter(|name| has_level && !name.is_empty());

@@ -90,13 +90,15 @@ async fn renew_key_store(
         // key store with the internal listener follows that listener, which is checked first.
         let internal = broker.security.tls.context(INTERNAL_LISTENER);
         if let Some(internal) = internal.filter(|_| listener.name != INTERNAL_LISTENER)
-            && internal.settings().has_key_of(listener.context.settings())
+            && internal
+                .settings()
+                .has_same_key_as(listener.context.settings())
             && internal.stores().chain() != next.chain()
         {
             return internal_rejection.cloned().map_or(Ok(false), Err);
         }
         let now = unix_seconds(&broker.env.clock);
-        let checked = next.check_succeeds(&current, &hosts(broker, listener), now);
+        let checked = next.check_can_replace(&current, &hosts(broker, listener), now);
         checked.map_err(|why| format!("the new certificate {why}"))?;
         if let Some(host) = internal_host(broker, listener) {
             check_with_peers(broker, host, current, &next).await?;

@@ -90,7 +90,7 @@ fn add_totals(scrape: &mut Scrape, logs: &LogStats) {
             "journal_commits",
             "journal_windows",
             "Group commits of the journal, each with one sync.",
-            logs.windows,
+            logs.journal_commits,
         ),
         (
             "journal_operations",
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn a_running_total_is_a_counter_and_keeps_its_former_name() {
         let text = page(&LogStats {
-            windows: 6,
+            journal_commits: 6,
             ..LogStats::default()
         });
         for line in [
@@ -218,7 +218,7 @@ mod tests {
         let mut buckets = vec![0; SYNC_MICROS_BOUNDS.len() + 1];
         (buckets[1], buckets[3], buckets[12]) = (2, 3, 1);
         let logs = LogStats {
-            windows: 6,
+            journal_commits: 6,
             sync_micros: 2_500_000,
             sync_buckets: buckets,
             ..LogStats::default()

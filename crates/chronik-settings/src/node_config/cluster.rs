@@ -114,7 +114,7 @@ impl Reader<'_> {
         let listed = parse_voters(self.text(VOTERS)).map_err(|why| self.invalid(VOTERS, &why))?;
         let join = self.endpoints(JOIN)?;
         let has_listener = !self.text(LISTENER).is_empty();
-        let place = match listed.iter().find(|voter| voter.node_id == node_id) {
+        let addresses = match listed.iter().find(|voter| voter.node_id == node_id) {
             Some(own) => self.listed_addresses(&own.endpoint)?,
             None if listed.is_empty() || has_listener => self.own_addresses()?,
             None => return Err(self.not_listed(node_id, &listed)),
@@ -124,18 +124,22 @@ impl Reader<'_> {
             (_, false) => Some(JOIN),
             _ => Some(LISTENER).filter(|_| has_listener),
         };
-        let secret_file = self.secret_file(has_secret, opened_for, &place.internal)?;
+        let secret_file = self.secret_file(has_secret, opened_for, &addresses.internal)?;
         let others = listed.iter().map(|voter| &voter.endpoint).chain(&join);
         let mut remote = others.filter(|other| !other.is_loopback());
         let has_others = listed.iter().any(|v| v.node_id != node_id) || !join.is_empty();
         if let Some(other) = remote.next().filter(|_| has_others) {
-            if let Some(own) = place.reached_at.as_ref().filter(|own| own.is_loopback()) {
+            if let Some(own) = addresses
+                .reached_at
+                .as_ref()
+                .filter(|own| own.is_loopback())
+            {
                 let text = format!(
                     "{other} cannot reach the loopback address {own}; pass --internal-listen with a routable address of this machine"
                 );
                 return Err(self.invalid(LISTENER, &text));
             }
-            self.tell_clients(place.reached_at.as_ref(), listeners, advertised)?;
+            self.derive_advertised(addresses.reached_at.as_ref(), listeners, advertised)?;
         }
         Ok(ClusterSettings {
             voters: listed
@@ -146,7 +150,7 @@ impl Reader<'_> {
                 })
                 .collect(),
             join: join.iter().map(Endpoint::address).collect(),
-            internal: place.internal,
+            internal: addresses.internal,
             secret_file,
         })
     }
@@ -191,8 +195,8 @@ impl Reader<'_> {
         let given = self.endpoints(LISTENER)?.pop();
         let internal = given.map_or_else(|| Endpoint::parse(INTERNAL_DEFAULT), Ok);
         let internal = internal.map_err(|error| self.invalid(LISTENER, &error.to_string()))?;
-        let told = self.endpoints(ADVERTISED)?.pop();
-        let reached_at = told.or_else(|| Some(internal.clone()).filter(|i| !i.is_wildcard()));
+        let advertised = self.endpoints(ADVERTISED)?.pop();
+        let reached_at = advertised.or_else(|| Some(internal.clone()).filter(|i| !i.is_wildcard()));
         Ok(InternalAddresses {
             internal,
             reached_at,
@@ -202,15 +206,19 @@ impl Reader<'_> {
     /// Returns the addresses of a node whose entry in the voter list is `own`.
     fn listed_addresses(&self, own: &Endpoint) -> Result<InternalAddresses, InvalidSetting> {
         let given = self.endpoints(LISTENER)?.pop();
-        let told = self.endpoints(ADVERTISED)?.pop();
-        if let Some(told) = told.as_ref().filter(|told| told.address() != own.address()) {
-            let text = format!("{told} differs from this node's address in chronik.voters, {own}");
+        let advertised = self.endpoints(ADVERTISED)?.pop();
+        if let Some(advertised) = advertised
+            .as_ref()
+            .filter(|advertised| advertised.address() != own.address())
+        {
+            let text =
+                format!("{advertised} differs from this node's address in chronik.voters, {own}");
             return Err(self.invalid(ADVERTISED, &text));
         }
-        let internal = given.unwrap_or_else(|| listens_for(own));
+        let internal = given.unwrap_or_else(|| listen_address_for(own));
         let is_reached =
             internal.port == own.port && (own.is_loopback() || !internal.is_loopback());
-        if !is_reached && told.is_none() {
+        if !is_reached && advertised.is_none() {
             let text = format!(
                 "{internal} differs from the address that other nodes connect to, {own}; behind NAT or port forwarding, pass --internal-advertise {}",
                 shell_word(own)
@@ -226,16 +234,19 @@ impl Reader<'_> {
     /// Derives the missing advertised addresses, and rejects a node whose listeners are all on loopback, because
     /// clients connect to every node of a cluster, wherever they bootstrap. `own` is the address at which other nodes
     /// reach this node, if it is known.
-    fn tell_clients(
+    fn derive_advertised(
         &self,
         own: Option<&Endpoint>,
         listeners: &[Endpoint],
         advertised: &mut Vec<Endpoint>,
     ) -> Result<(), InvalidSetting> {
-        let is_told = |listener: &&Endpoint| advertised.iter().any(|a| a.name == listener.name);
-        let untold = listeners.iter().filter(|l| l.is_wildcard() && !is_told(l));
+        let is_advertised =
+            |listener: &&Endpoint| advertised.iter().any(|a| a.name == listener.name);
+        let unadvertised = listeners
+            .iter()
+            .filter(|l| l.is_wildcard() && !is_advertised(l));
         let guessed = own.into_iter().flat_map(|own| {
-            untold.clone().map(|listener| Endpoint {
+            unadvertised.clone().map(|listener| Endpoint {
                 host: own.host.clone(),
                 ..listener.clone()
             })
@@ -243,8 +254,8 @@ impl Reader<'_> {
         let guessed: Vec<_> = guessed.collect();
         advertised.extend(guessed);
         let is_local = |listener: &Endpoint| {
-            let told = advertised.iter().find(|a| a.name == listener.name);
-            told.unwrap_or(listener).is_loopback()
+            let entry = advertised.iter().find(|a| a.name == listener.name);
+            entry.unwrap_or(listener).is_loopback()
         };
         if let Some(listener) = listeners.first().filter(|_| listeners.iter().all(is_local)) {
             let text = format!(
@@ -259,7 +270,7 @@ impl Reader<'_> {
 
 /// Returns the address to listen on for the voter address `own`. For a host name it is the wildcard address, because on
 /// this machine the name may resolve to an address that other machines do not use, in either IP family.
-fn listens_for(own: &Endpoint) -> Endpoint {
+fn listen_address_for(own: &Endpoint) -> Endpoint {
     let mut internal = own.clone();
     if !own.is_loopback() && own.host.parse::<std::net::IpAddr>().is_err() {
         internal.host.clear();
@@ -296,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_among_machines_is_told_to_clients_as_the_others_know_it() {
+    fn a_node_in_a_multi_machine_cluster_advertises_its_voter_host_to_clients() {
         let given = |id| {
             resolve(&[
                 ("chronik.voters", REMOTE),
@@ -354,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_kept_out_by_a_secret_that_is_never_repeated() {
+    fn a_reachable_internal_listener_needs_a_secret_which_is_never_printed() {
         let remote = ("chronik.voters", REMOTE);
         let open = ("listeners", "0.0.0.0:9092");
         refused(
@@ -427,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_joins_says_where_it_is() {
+    fn a_joining_node_needs_a_routable_internal_listener_and_a_secret() {
         let join = ("chronik.join", "a:9192");
         let secret = ("chronik.cluster.secret.file", "f");
         let open = ("listeners", "0.0.0.0:9092");
@@ -437,20 +448,20 @@ mod tests {
                 "chronik.internal.listener (default): a:9192 cannot reach the loopback address 127.0.0.1:9192; pass --internal-listen with a routable address of this machine"
             ],
         );
-        let place = ("chronik.internal.listener", "d:9192");
+        let listener = ("chronik.internal.listener", "d:9192");
         refused(
-            &[join, place, open],
+            &[join, listener, open],
             &expect![
                 "chronik.join (command line): the internal listener d:9192 is reachable from other machines, so nodes must authenticate each other: give all nodes the same cluster secret (--cluster-secret-file FILE)"
             ],
         );
-        let config = resolve(&[join, place, open, secret]).unwrap();
+        let config = resolve(&[join, listener, open, secret]).unwrap();
         assert_eq!(config.join, ["a:9192"]);
         assert_eq!(config.advertised[0].address(), "d:9092");
         // A standalone node opens the internal listener only if that listener is set explicitly.
         assert!(resolve(&[("chronik.voters", "1@a:9192")]).is_ok());
         refused(
-            &[place],
+            &[listener],
             &expect![
                 "chronik.internal.listener (command line): the internal listener d:9192 is reachable from other machines, so nodes must authenticate each other: give all nodes the same cluster secret (--cluster-secret-file FILE)"
             ],
@@ -458,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn one_more_node_may_have_the_list_of_the_first() {
+    fn an_added_node_may_use_the_voter_list_of_the_original_nodes() {
         let shared = [
             ("chronik.voters", REMOTE),
             ("chronik.cluster.secret.file", "f"),
@@ -485,9 +496,9 @@ mod tests {
                 "chronik.internal.listener (command line): 127.0.0.1:9999 differs from the address that other nodes connect to, 127.0.0.1:9192; behind NAT or port forwarding, pass --internal-advertise 127.0.0.1:9192"
             ],
         );
-        let told = "chronik.internal.advertised.listener";
+        let advertised = "chronik.internal.advertised.listener";
         refused(
-            &[local, (told, "127.0.0.1:9999")],
+            &[local, (advertised, "127.0.0.1:9999")],
             &expect![
                 "chronik.internal.advertised.listener (command line): 127.0.0.1:9999 differs from this node's address in chronik.voters, 127.0.0.1:9192"
             ],
@@ -495,7 +506,7 @@ mod tests {
         let forwarded = [
             local,
             ("chronik.internal.listener", "127.0.0.1:9999"),
-            (told, "127.0.0.1:9192"),
+            (advertised, "127.0.0.1:9192"),
         ];
         assert!(resolve(&forwarded).is_ok());
         refused(

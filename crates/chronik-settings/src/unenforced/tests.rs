@@ -104,7 +104,7 @@ fn a_restriction_that_nothing_applies_refuses_the_start_and_names_the_remedy() {
 }
 
 #[test]
-fn what_is_applied_intended_or_harmless_still_starts() {
+fn a_node_starts_with_settings_that_are_applied_intended_or_harmless() {
     let cases: &[&[&str]] = &[
         &[OUT],
         &[OUT, SHARED, "listener.name.far.ssl.truststore.location=t"],

@@ -27,12 +27,12 @@ impl Table {
             return Err(Error::Conflict);
         }
         self.repair_hint(version).await?;
-        let reached = Arc::new(self.reached(newest).await?);
+        let referenced = Arc::new(self.referenced(newest).await?);
         let old = versions.into_iter();
         let old = old.filter(|old| old + super::VERSIONS_KEPT <= version);
         let mut keys: Vec<_> = old.map(names::metadata).collect();
         for folder in [names::MANIFESTS, names::DATA] {
-            keys.extend(self.orphans(folder, version, &reached).await?);
+            keys.extend(self.orphans(folder, version, &referenced).await?);
         }
         let count = keys.len();
         let delete = async |key: String| {
@@ -89,40 +89,47 @@ impl Table {
     }
 
     /// The names of the files that any snapshot references.
-    async fn reached(&self, metadata: &Metadata) -> Result<BTreeSet<String>, Error> {
+    async fn referenced(&self, metadata: &Metadata) -> Result<BTreeSet<String>, Error> {
         let name = |path: &str| names::file_name(path).to_owned();
         let snapshots = metadata.snapshots();
-        let lists = snapshots.iter().map(|one| name(&one.manifest_list));
-        let mut reached: BTreeSet<_> = lists.collect();
+        let lists = snapshots
+            .iter()
+            .map(|snapshot| name(&snapshot.manifest_list));
+        let mut referenced: BTreeSet<_> = lists.collect();
 
-        let lists: Vec<_> = snapshots.iter().map(|one| self.manifests(one)).collect();
+        let lists: Vec<_> = snapshots
+            .iter()
+            .map(|snapshot| self.manifests(snapshot))
+            .collect();
         let mut lists = stream::iter(lists).buffer_unordered(REQUESTS_AT_ONCE);
         let mut manifests = BTreeMap::new();
         while let Some(list) = lists.try_next().await? {
-            manifests.extend(list.into_iter().map(|one| (name(&one.path), one)));
+            manifests.extend(list.into_iter().map(|listed| (name(&listed.path), listed)));
         }
-        reached.extend(manifests.keys().cloned());
+        referenced.extend(manifests.keys().cloned());
 
-        let files = manifests.values().map(|one| self.live_files(Some(one)));
+        let files = manifests
+            .values()
+            .map(|listed| self.live_files(Some(listed)));
         let files: Vec<_> = files.collect();
         let mut files = stream::iter(files).buffer_unordered(REQUESTS_AT_ONCE);
         while let Some(entries) = files.try_next().await? {
-            reached.extend(entries.iter().map(|entry| name(&entry.path)));
+            referenced.extend(entries.iter().map(|entry| name(&entry.path)));
         }
-        Ok(reached)
+        Ok(referenced)
     }
 
     async fn orphans(
         &self,
         folder: &'static str,
         version: u64,
-        reached: &Arc<BTreeSet<String>>,
+        referenced: &Arc<BTreeSet<String>>,
     ) -> Result<Vec<String>, Error> {
-        let (orphans, reached) = (Arc::new(Mutex::new(Vec::new())), Arc::clone(reached));
+        let (orphans, referenced) = (Arc::new(Mutex::new(Vec::new())), Arc::clone(referenced));
         let found = Arc::clone(&orphans);
         let visit = move |name: &str| {
             let is_settled = names::version_of_file(name).is_some_and(|own| own <= version);
-            if is_settled && !reached.contains(name) {
+            if is_settled && !referenced.contains(name) {
                 found.lock().push(format!("{folder}/{name}"));
             }
         };

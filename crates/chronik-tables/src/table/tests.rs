@@ -313,7 +313,7 @@ async fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<(), String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_version_has_every_record_once_whatever_fails_and_however_many_write() {
+async fn each_version_has_every_record_once_despite_store_faults_and_concurrent_writers() {
     for seed in 0..SEEDS {
         assert_eq!(simulate(seed, None).await, Ok(()), "seed {seed}");
     }
@@ -349,7 +349,7 @@ async fn append(table: &Table) -> Metadata {
 }
 
 #[tokio::test]
-async fn a_version_that_a_paused_writer_creates_again_is_neither_swept_by_nor_named_by_the_hint() {
+async fn a_version_recreated_by_a_paused_writer_is_used_neither_for_a_sweep_nor_for_the_hint() {
     let (store, table) = faultless(None);
     let paused = next_commit(&table, append(&table).await).await.unwrap();
     for _ in 0..3 {

@@ -22,12 +22,12 @@ const INTERVAL_MIN: Duration = Duration::from_secs(5);
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 const RETENTION_INTERVAL_MAX: Duration = Duration::from_secs(86_400);
 /// How long a merge or a rewrite waits for memory. The table's rounds are blocked meanwhile.
-const MEMORY_PATIENCE: Duration = Duration::from_secs(3);
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The longest wait for the oldest row to expire.
 const RETENTION_WAIT_MAX: Duration = Duration::from_secs(30 * 86_400);
 
 #[derive(Default)]
-pub(super) struct Upkeep {
+pub(super) struct Maintenance {
     next_sweep: Option<Instant>,
     next_retention: Option<Instant>,
     has_planned_retention: bool,
@@ -42,7 +42,7 @@ pub(super) struct Upkeep {
     cutoff: Option<i64>,
 }
 
-impl Upkeep {
+impl Maintenance {
     pub(super) fn next(&self) -> Option<Instant> {
         self.next_sweep.into_iter().chain(self.next_retention).min()
     }
@@ -57,22 +57,22 @@ enum Retention {
 
 impl Task {
     /// Schedules a sweep and a retention pass, because the table may be about to change.
-    pub(super) fn plan_upkeep(&mut self) {
+    pub(super) fn plan_maintenance(&mut self) {
         self.plan_sweep();
         let Some(interval) = self.retention_interval() else {
             return;
         };
         // The first pass runs early, because the table may move to another writer more often than once per interval.
-        let is_first = !std::mem::replace(&mut self.upkeep.has_planned_retention, true);
+        let is_first = !std::mem::replace(&mut self.maintenance.has_planned_retention, true);
         let at = self.now() + if is_first { INTERVAL_MIN } else { interval };
-        schedule_by(&mut self.upkeep.next_retention, at);
+        schedule_by(&mut self.maintenance.next_retention, at);
     }
 
     /// Runs only one step of each maintenance job that is due, so that rounds can continue in between.
-    pub(super) async fn run_upkeep(&mut self) {
+    pub(super) async fn run_maintenance(&mut self) {
         let now = self.now();
         if self
-            .upkeep
+            .maintenance
             .next_retention
             .take_if(|at| *at <= now)
             .is_some()
@@ -81,8 +81,13 @@ impl Task {
             self.plan_retention(&step);
             self.report("trim", step.err(), |status| &mut status.retention_error);
         }
-        if self.upkeep.next_sweep.take_if(|at| *at <= now).is_some() {
-            if self.upkeep.is_merge_due {
+        if self
+            .maintenance
+            .next_sweep
+            .take_if(|at| *at <= now)
+            .is_some()
+        {
+            if self.maintenance.is_merge_due {
                 let merged = guarded(async { self.merge(self.load_own().await?).await }).await;
                 self.report_merge(merged);
             }
@@ -90,8 +95,9 @@ impl Task {
             if !matches!(has_history, Ok(false)) {
                 self.plan_sweep();
             }
-            let has_failed = has_history.is_err() || self.upkeep.is_merge_due;
-            self.upkeep.sweep_failures = u32::from(has_failed) * (self.upkeep.sweep_failures + 1);
+            let has_failed = has_history.is_err() || self.maintenance.is_merge_due;
+            self.maintenance.sweep_failures =
+                u32::from(has_failed) * (self.maintenance.sweep_failures + 1);
             if has_failed {
                 self.plan_retry();
             }
@@ -100,8 +106,8 @@ impl Task {
     }
 
     pub(super) fn report_merge(&mut self, merged: Result<bool, Error>) {
-        self.upkeep.is_merge_due = !matches!(merged, Ok(true));
-        if self.upkeep.is_merge_due {
+        self.maintenance.is_merge_due = !matches!(merged, Ok(true));
+        if self.maintenance.is_merge_due {
             self.plan_retry();
         }
         self.report("merge", merged.err(), |status| &mut status.merge_error);
@@ -134,7 +140,7 @@ impl Task {
 
     pub(super) async fn reserve(&self, bytes: usize) -> Option<Share<'_>> {
         let limits = &self.shared.limits;
-        (limits.wait_for_room(bytes, MEMORY_PATIENCE).await).then(|| limits.hold(bytes))
+        (limits.wait_for_memory(bytes, MEMORY_WAIT_MAX).await).then(|| limits.hold(bytes))
     }
 
     /// Removes the expired snapshots from `metadata`, and returns their number.
@@ -148,7 +154,7 @@ impl Task {
         let cutoff_ms =
             (self.settings.retention).and_then(|retention| self.trusted_ms_ago(retention));
         let cutoff = cutoff_ms.map_or(i64::MIN, |millis| millis.saturating_mul(1_000));
-        let cutoff = *self.upkeep.cutoff.get_or_insert(cutoff);
+        let cutoff = *self.maintenance.cutoff.get_or_insert(cutoff);
         let mut base = self.load_own().await?;
         let (mut current, mut oldest) = (self.table.current(&base).await?, None);
         let times = |entry: &Entry| entry.statistics.long_bounds(TIMESTAMP_COLUMN_ID);
@@ -194,12 +200,12 @@ impl Task {
     }
 
     fn plan_retention(&mut self, step: &Result<Retention, Error>) {
-        self.upkeep.retention_failures =
-            u32::from(step.is_err()) * (self.upkeep.retention_failures + 1);
+        self.maintenance.retention_failures =
+            u32::from(step.is_err()) * (self.maintenance.retention_failures + 1);
         let wait = match step {
             Ok(Retention::Unfinished) => Some(Duration::ZERO),
             Ok(Retention::Done(oldest)) => {
-                let cutoff = self.upkeep.cutoff.filter(|cutoff| *cutoff > i64::MIN);
+                let cutoff = self.maintenance.cutoff.filter(|cutoff| *cutoff > i64::MIN);
                 let left = oldest
                     .zip(cutoff)
                     .map_or(0, |(oldest, cutoff)| oldest.abs_diff(cutoff));
@@ -208,15 +214,15 @@ impl Task {
                     .and(self.retention_interval())
                     .map(|interval| interval.max(left))
             }
-            Err(_) => Some(self.pause_after(self.upkeep.retention_failures)),
+            Err(_) => Some(self.pause_after(self.maintenance.retention_failures)),
         };
         if !matches!(step, Ok(Retention::Done(_))) {
             self.plan_sweep();
         }
         if !matches!(step, Ok(Retention::Unfinished)) {
-            self.upkeep.cutoff = None;
+            self.maintenance.cutoff = None;
         }
-        self.upkeep.next_retention = wait.map(|wait| self.now() + wait);
+        self.maintenance.next_retention = wait.map(|wait| self.now() + wait);
     }
 
     /// Builds one file with the rows of `parts`. Each part is freed once it has been copied.
@@ -273,7 +279,7 @@ impl Task {
 
     fn plan_sweep(&mut self) {
         let at = self.now() + self.sweep_interval();
-        self.upkeep.next_sweep.get_or_insert(at);
+        self.maintenance.next_sweep.get_or_insert(at);
     }
 
     /// Schedules a sweep, so that files with erased rows are deleted as soon as their snapshots have expired.
@@ -284,14 +290,14 @@ impl Task {
                 Duration::from_millis(until_ms.saturating_sub(now_ms).try_into().unwrap_or(0));
             let at = self.now()
                 + left.min(SWEEP_INTERVAL_MAX)
-                + self.pause_after(self.upkeep.sweep_failures);
-            schedule_by(&mut self.upkeep.next_sweep, at);
+                + self.pause_after(self.maintenance.sweep_failures);
+            schedule_by(&mut self.maintenance.next_sweep, at);
         }
     }
 
     fn plan_retry(&mut self) {
-        let at = self.now() + self.pause_after(self.upkeep.sweep_failures);
-        schedule_by(&mut self.upkeep.next_sweep, at);
+        let at = self.now() + self.pause_after(self.maintenance.sweep_failures);
+        schedule_by(&mut self.maintenance.next_sweep, at);
     }
 
     fn pause_after(&self, failures: u32) -> Duration {

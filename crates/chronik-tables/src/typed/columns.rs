@@ -371,7 +371,8 @@ fn unique_name(field: &str, suffix: Option<String>, taken: &mut BTreeSet<String>
     }
     let numbered = (2..).map(|number| format!("{base}_{number}"));
     let mut names = std::iter::once(base.clone()).chain(numbered);
-    (names.find(|name| taken.insert(name.to_lowercase()))).expect("the numbers do not end")
+    (names.find(|name| taken.insert(name.to_lowercase())))
+        .expect("the numbered names are unbounded")
 }
 
 fn taken_names(columns: &[Field]) -> BTreeSet<String> {
@@ -390,7 +391,9 @@ fn size(of: &ColumnType) -> usize {
 fn leaves(column: &Type) -> usize {
     match column {
         Type::Primitive(_) => 1,
-        Type::Nested(Nested::Struct { fields }) => fields.iter().map(|one| leaves(&one.kind)).sum(),
+        Type::Nested(Nested::Struct { fields }) => {
+            fields.iter().map(|field| leaves(&field.kind)).sum()
+        }
         Type::Nested(Nested::List { element, .. }) => leaves(element),
         Type::Nested(Nested::Map { key, value, .. }) => leaves(key) + leaves(value),
     }

@@ -116,7 +116,7 @@ impl Topic {
 fn avro(fields: serde_json::Value) -> String {
     let fields = fields.as_array().unwrap().iter();
     let fields: Vec<_> = fields
-        .map(|one| json!({"name": one[0], "type": one[1]}))
+        .map(|field| json!({"name": field[0], "type": field[1]}))
         .collect();
     json!({"type": "record", "name": "R", "fields": fields}).to_string()
 }
@@ -227,7 +227,7 @@ async fn json_without_an_id_uses_the_latest_schema_and_clashing_names_get_a_suff
 }
 
 #[tokio::test]
-async fn an_unknown_id_makes_a_bad_row_and_an_outage_none() {
+async fn an_unknown_schema_id_makes_a_bad_row_but_a_registry_outage_does_not() {
     let mut topic = Topic::new(&[(Format::Avro, r#""long""#)]);
     let plain_key = Some(vec![0, 0, 0, 0, 9, 1, 2, 3]);
     assert_eq!(

@@ -17,7 +17,7 @@ fn of_chain(name: &str) -> TlsSettings {
 }
 
 #[test]
-fn a_certificate_does_not_succeed_one_that_served_clients_which_would_refuse_it() {
+fn a_certificate_cannot_replace_the_previous_one_if_existing_clients_would_reject_it() {
     let hosts = ["localhost", "never-named"].map(str::to_owned);
     let previous = stores(settings("openssl.p12", "", ""));
     let mut only_rsa = of_chain("p256-sha512");
@@ -37,7 +37,10 @@ fn a_certificate_does_not_succeed_one_that_served_clients_which_would_refuse_it(
         ),
         (only_rsa, NOW, "ssl.cipher.suites"),
     ] {
-        let outcome = format!("{:?}", stores(next).check_succeeds(&previous, &hosts, now));
+        let outcome = format!(
+            "{:?}",
+            stores(next).check_can_replace(&previous, &hosts, now)
+        );
         assert!(outcome.contains(expected), "{expected}: {outcome}");
     }
 }

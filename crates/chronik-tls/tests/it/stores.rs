@@ -197,7 +197,8 @@ fn a_damaged_certificate_is_parsed_or_refused_without_a_panic() {
         for byte in [0, 0x1e, 0x7f, 0x84, 0xff] {
             let mut damaged = der.clone();
             damaged[index] = byte;
-            let _ = Certificate::parse(&damaged).map(|one| (one.subject(), one.common_name()));
+            let _ = Certificate::parse(&damaged)
+                .map(|certificate| (certificate.subject(), certificate.common_name()));
         }
     }
 }

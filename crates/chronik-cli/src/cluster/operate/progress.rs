@@ -14,7 +14,7 @@ use crate::output::{node_ids, size};
 /// The period over which the copy rate is averaged.
 const RATE_WINDOW: Duration = Duration::from_secs(15);
 
-const OUTRUN: &str = "the moves are not catching up with the producers; raise chronik.moves.bytes.per.second, or lower chronik.moves.concurrent.max";
+const NOT_CATCHING_UP: &str = "the moves are not catching up with the producers; raise chronik.moves.bytes.per.second, or lower chronik.moves.concurrent.max";
 
 /// The progress of an operation, accumulated over all polls so far.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Progress {
             self.best = (elapsed, self.moves_left, self.bytes_left);
         }
         let is_outrun = self.bytes_left > 0 && elapsed.saturating_sub(self.best.0) > RATE_WINDOW;
-        let outrun = is_outrun.then(|| OUTRUN.to_owned());
+        let outrun = is_outrun.then(|| NOT_CATCHING_UP.to_owned());
         self.stall = of_nodes.chain(of_moves).chain(outrun).next();
         let is_old = |(at, _): &(Duration, u64)| elapsed.saturating_sub(*at) > RATE_WINDOW;
         self.samples.retain(|sample| !is_old(sample));
@@ -173,7 +173,7 @@ mod tests {
             progress.update(Duration::from_secs(seconds), &goal, &operations);
             progress.stall.clone()
         });
-        assert_eq!(stalls, [None, None, Some(OUTRUN.to_owned())]);
+        assert_eq!(stalls, [None, None, Some(NOT_CATCHING_UP.to_owned())]);
     }
 
     #[test]

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_address_never_becomes_the_default_address() {
+    fn a_misspelled_or_empty_address_never_falls_back_to_the_default_address() {
         for address in ["bootstrap.server=a:1", "bootstrap.servers="] {
             let text = format!("security.protocol=SSL\n{address}");
             assert!(check(&text, false).is_err(), "{text}");
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_works_gets_a_warning_only_for_what_is_lost() {
+    fn a_usable_file_gets_warnings_only_for_ineffective_settings() {
         let usual = "bootstrap.servers=a:1\nacks=all\nssl.keystore.type=PEM\nssl.protocol=TLSv1.3\n\
             ssl.crl.location=c\nclient.id=app\nconsumer.bootstrap.servers=a:1\nssl.key.location=k\n\
             schema.registry.ssl.truststore.location=ca\nssl.truststore.type=JKS";

@@ -14,7 +14,7 @@ type Properties = BTreeMap<String, String>;
 
 /// The prefixes of the connection properties. Placeholders in other properties are not resolved, because they may not
 /// be resolvable on this machine.
-const USED: [&str; 9] = [
+const CONNECTION_PREFIXES: [&str; 9] = [
     "bootstrap.",
     "metadata.broker.",
     "security.",
@@ -28,10 +28,11 @@ const USED: [&str; 9] = [
 
 pub(super) fn resolve(given: &Properties) -> Result<Properties, String> {
     let mut resolved = given.clone();
-    for (name, value) in resolved
-        .iter_mut()
-        .filter(|(name, _)| USED.iter().any(|it| name.starts_with(it)))
-    {
+    for (name, value) in resolved.iter_mut().filter(|(name, _)| {
+        CONNECTION_PREFIXES
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+    }) {
         *value = replace(given, value).map_err(|reason| format!("{name}: {reason}"))?;
     }
     Ok(resolved)
@@ -45,7 +46,9 @@ fn replace(given: &Properties, mut rest: &str) -> Result<String, String> {
     {
         replaced += before;
         replaced += &match placeholder.split_once(':') {
-            Some((name, reference)) if providers.split(',').any(|it| it.trim() == name) => {
+            Some((name, reference))
+                if providers.split(',').any(|provider| provider.trim() == name) =>
+            {
                 look_up(given, name, reference)?
             }
             _ => format!("${{{placeholder}}}"),
@@ -97,7 +100,7 @@ mod tests {
         );
         let resolved = |value: &str| {
             let given = properties::parse(&format!("{declared}sasl.jaas.config={value}"));
-            resolve(&given).map(|mut it| it.remove("sasl.jaas.config").unwrap())
+            resolve(&given).map(|mut properties| properties.remove("sasl.jaas.config").unwrap())
         };
         let value =
             format!("${{dir:{path}:user}} ${{file:{path}/secrets:password}} ${{env:A}} ${{");

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_makes_sense_as_it_stands_keeps_its_meaning() {
+    fn a_value_that_makes_sense_literally_is_not_unescaped() {
         for (name, value) in [
             ("ssl.keystore.password", r"a\b\\c\=d\u0041"),
             ("ssl.key.password", "ends\\\n"),

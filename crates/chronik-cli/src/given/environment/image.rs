@@ -8,7 +8,7 @@ use chronik_io::text::decode_secret;
 use chronik_settings::Source;
 
 use super::{escapes, kafka_name};
-use crate::given::{Given, kafka, properties};
+use crate::given::{RawSettings, kafka, properties};
 use crate::text_file;
 
 const SECRETS: &str = "/etc/kafka/secrets";
@@ -59,13 +59,13 @@ pub(super) fn rewrite(mut variables: Variables, warnings: &mut Vec<String>) -> V
 }
 
 /// Adds the stores and passwords that the image's variables name, unless another source already sets them.
-pub(in crate::given) fn add_image_stores(given: &mut Given, warnings: &mut Vec<String>) {
+pub(in crate::given) fn add_image_stores(given: &mut RawSettings, warnings: &mut Vec<String>) {
     let variable = |name: &str| std::env::var_os(name);
     add_stores(given, &variable, Path::new(SECRETS), warnings);
 }
 
 fn add_stores(
-    given: &mut Given,
+    given: &mut RawSettings,
     variable: &dyn Fn(&str) -> Option<OsString>,
     directory: &Path,
     warnings: &mut Vec<String>,
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_among_the_secrets_is_used_unless_another_one_is_set() {
+    fn a_store_in_the_secrets_directory_is_used_unless_another_store_is_set() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("store"), "").unwrap();
         std::fs::write(dir.path().join("password"), "secret\n").unwrap();

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mode_import_of_a_killed_run_ends_even_if_nothing_is_left_to_copy() {
+    fn the_import_mode_left_by_a_killed_run_ends_even_if_nothing_is_left_to_copy() {
         let rows = [("a", 1, "", false), (":.eu:a", 1, "", false)];
         let source = snapshot(&rows, &[("", IMPORT), ("a", "READONLY")]);
         let plan = Plan::new(source, &snapshot(&rows, &[("", IMPORT), (":.eu:", IMPORT)]));

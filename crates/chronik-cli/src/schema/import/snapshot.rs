@@ -49,7 +49,7 @@ impl Snapshot {
         );
         scopes.extend(subjects.iter().chain(more_scopes).cloned());
         let mut snapshot = Self::default();
-        for some in Vec::from_iter(scopes).chunks(SCOPES_AT_ONCE) {
+        for batch in Vec::from_iter(scopes).chunks(SCOPES_AT_ONCE) {
             let start = |scope: &String| {
                 spawn(Self::of_scope(
                     registry.clone(),
@@ -57,7 +57,7 @@ impl Snapshot {
                     subjects.contains(scope),
                 ))
             };
-            for reading in some.iter().map(start).collect::<Vec<_>>() {
+            for reading in batch.iter().map(start).collect::<Vec<_>>() {
                 let part = reading.await.expect("the task is never aborted")?;
                 snapshot.versions.extend(part.versions);
                 snapshot.configs.extend(part.configs);
@@ -67,7 +67,7 @@ impl Snapshot {
         }
         let versions = snapshot.versions.values();
         for (context, version) in
-            BTreeMap::from_iter(versions.map(|one| (context_of(&one.subject), one)))
+            BTreeMap::from_iter(versions.map(|version| (context_of(&version.subject), version)))
         {
             let highest = supported(registry.highest_id(version).await)?.flatten();
             snapshot

@@ -61,9 +61,9 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
     let of_delivery = delivery
         .as_ref()
         .and_then(ShareDelivery::finding)
-        .map(|it| Finding {
-            cause: format!("The {}.", it.cause),
-            ..it
+        .map(|finding| Finding {
+            cause: format!("The {}.", finding.cause),
+            ..finding
         });
     let findings: Value = insight
         .findings

@@ -26,9 +26,12 @@ pub(super) fn delivery_json(delivery: Option<&ShareDelivery>) -> Value {
 pub(in crate::api) async fn configs(call: &Call) -> crate::api::Outcome {
     let target = ConfigTarget::Group(call.name()?);
     let mut entries = call.cluster.client.describe_configs(&target).await?;
-    entries.retain(|entry| PREFIXES.iter().any(|it| entry.name.starts_with(it)));
+    entries.retain(|entry| PREFIXES.iter().any(|prefix| entry.name.starts_with(prefix)));
     entries.sort_by_cached_key(|entry| (entry.source.name() != "group", entry.name.clone()));
-    for entry in entries.iter_mut().filter(|it| it.name == DEAD_LETTER_TOPIC) {
+    for entry in entries
+        .iter_mut()
+        .filter(|entry| entry.name == DEAD_LETTER_TOPIC)
+    {
         let topic = entry.value.as_deref().map_or("", str::trim);
         if !topic.is_empty()
             && !call

@@ -62,7 +62,10 @@ pub(super) fn of_partitions(partitions: &[PartitionProblem]) -> Value {
         let mut topics: Vec<_> = members.iter().map(|unhealthy| &unhealthy.topic).collect();
         // The partitions of a topic are adjacent, so `dedup` removes all duplicates.
         topics.dedup();
-        let listed = members.iter().take(LISTED_MAX).map(|unhealthy| unhealthy.json());
+        let listed = members
+            .iter()
+            .take(LISTED_MAX)
+            .map(|unhealthy| unhealthy.json());
         json!({
             "state": cause.state.to_string(),
             "missing": missing.collect::<Value>(),
@@ -125,7 +128,11 @@ mod tests {
     }
 
     /// An unhealthy partition whose replica on node 3 is fenced. `other` is a second missing replica.
-    fn unhealthy(state: State, replicas: &[i32], other: Option<(i32, &'static str)>) -> PartitionProblem {
+    fn unhealthy(
+        state: State,
+        replicas: &[i32],
+        other: Option<(i32, &'static str)>,
+    ) -> PartitionProblem {
         let missing = other.into_iter().chain([(3, "is fenced")]);
         let adding = other.filter(|(_, why)| *why == "is being added");
         let leader = if state == State::Offline { 3 } else { 1 };

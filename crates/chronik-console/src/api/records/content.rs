@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_preview_is_cut_between_characters_and_says_so() {
+    fn a_preview_is_cut_at_a_character_boundary_and_marked_as_truncated() {
         let value = "€".repeat(PREVIEW_BYTES);
         let long = Record {
             key: Some(&[0, 0, 1, 0]),

@@ -80,18 +80,18 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
     if failed.len() == records.len()
         && failed
             .iter()
-            .all(|one| !one.maybe_written && !one.is_rejected)
+            .all(|failure| !failure.maybe_written && !failure.is_rejected)
         && let Some(last) = failed.pop()
     {
         return Err(last.error);
     }
     let sent = records.len() - failed.len();
-    let failed = failed.iter().map(|one| bodies::Failed {
-        partition: one.record.partition.get(),
-        offset: one.record.offset.get(),
-        error: &one.error.message,
-        maybe_written: one.maybe_written,
-        rejected: one.is_rejected,
+    let failed = failed.iter().map(|failure| bodies::Failed {
+        partition: failure.record.partition.get(),
+        offset: failure.record.offset.get(),
+        error: &failure.error.message,
+        maybe_written: failure.maybe_written,
+        rejected: failure.is_rejected,
     });
     respond(bodies::Copied {
         coverage: scanner.coverage(),
@@ -201,7 +201,9 @@ async fn producer_options(
     let limit = configs.find(|entry| entry.name == "max.message.bytes");
     let limit = limit.and_then(|entry| entry.value?.parse::<usize>().ok());
     let limit = limit.unwrap_or(DEFAULT_BATCH_BYTES_MAX);
-    let has_large = records.iter().any(|one| content::size(one) > limit / 2);
+    let has_large = records
+        .iter()
+        .any(|record| content::size(record) > limit / 2);
     let defaults = ProducerOptions::default();
     ProducerOptions {
         codec: if has_large { Codec::Lz4 } else { Codec::None },

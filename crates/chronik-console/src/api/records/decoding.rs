@@ -27,13 +27,13 @@ const NO_REGISTRY: &str =
 /// The decoder of one scan, which caches the schemas that the scan has needed so far.
 pub(super) struct ScanDecoder {
     /// `None` if no schema registry is configured.
-    decoder: Option<(Decoder, Arc<Limited>)>,
+    decoder: Option<(Decoder, Arc<TimeLimitedTransport>)>,
     undecoded_count: u64,
     first_reason: Option<String>,
 }
 
 /// A transport that limits the total time of all its requests.
-struct Limited {
+struct TimeLimitedTransport {
     registry: Arc<dyn Transport>,
     clock: Clock,
     usage: Mutex<Usage>,
@@ -49,7 +49,7 @@ struct Usage {
 impl ScanDecoder {
     pub(super) fn new(call: &Call) -> Self {
         let decoder = call.registry_access.as_ref().map(|access| {
-            let limited = Arc::new(Limited {
+            let limited = Arc::new(TimeLimitedTransport {
                 registry: Arc::clone(&access.transport),
                 clock: call.clock.clone(),
                 usage: Mutex::default(),
@@ -115,7 +115,7 @@ fn without_registry(record: &Record<'_>) -> Decodings {
     }
 }
 
-impl Transport for Limited {
+impl Transport for TimeLimitedTransport {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, String>> {
         Box::pin(async move {
             let left = LOOKUPS_TIME_MAX.saturating_sub(self.usage.lock().time);
@@ -152,10 +152,10 @@ pub(super) async fn add_links(call: &Call, records: &mut [bodies::Record]) {
         for (part, schema) in links.collect::<Vec<_>>() {
             let key = (part, schema.id.clone());
             if !holders.contains_key(&key) {
-                let usual = format!("{}-{part}", call.topic);
+                let default_subject = format!("{}-{part}", call.topic);
                 holders.insert(
                     key.clone(),
-                    find_holder(call, &registry, &key.1, &usual).await,
+                    find_holder(call, &registry, &key.1, &default_subject).await,
                 );
             }
             if let Some(Holder { subject, version }) = holders[&key].clone() {
@@ -169,9 +169,14 @@ pub(super) async fn add_links(call: &Call, records: &mut [bodies::Record]) {
 }
 
 /// Finds a version with this id or GUID that the user may read, preferably in `default_subject`.
-async fn find_holder(call: &Call, registry: &Registry, id: &str, usual: &str) -> Option<Holder> {
+async fn find_holder(
+    call: &Call,
+    registry: &Registry,
+    id: &str,
+    default_subject: &str,
+) -> Option<Holder> {
     let (id, hint) = match id.parse::<i64>() {
-        Ok(id) => (id, usual.to_owned()),
+        Ok(id) => (id, default_subject.to_owned()),
         Err(_) => {
             let ids: Value = registry
                 .get(format!("/schemas/guids/{id}/ids"))
@@ -179,7 +184,7 @@ async fn find_holder(call: &Call, registry: &Registry, id: &str, usual: &str) ->
                 .ok()?;
             (
                 ids[0]["id"].as_i64()?,
-                format!(":{}:{usual}", ids[0]["context"].as_str()?),
+                format!(":{}:{default_subject}", ids[0]["context"].as_str()?),
             )
         }
     };
@@ -195,5 +200,5 @@ async fn find_holder(call: &Call, registry: &Registry, id: &str, usual: &str) ->
     let path = format!("/schemas/ids/{id}/versions?deleted=true&{query}");
     let holders: Vec<Holder> = registry.get(path).await.ok()?;
     let readable = holders.into_iter().filter(is_readable);
-    readable.min_by_key(|holder| holder.subject != usual)
+    readable.min_by_key(|holder| holder.subject != default_subject)
 }

@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pending_match_is_never_passed() {
+    fn a_scan_never_advances_past_a_pending_match() {
         for (start, is_stuck) in [(2, false), (4, true)] {
             let direction = Direction::Forward;
             let mut lane = Lane::new(PartitionId::new(0), direction, 0..9, Some(start), None);

@@ -27,11 +27,11 @@ pub(super) async fn describe(
     call: &Call,
     target: &ConfigTarget,
 ) -> Result<Vec<Described>, ApiError> {
-    let asked = match target {
+    let queried = match target {
         ConfigTarget::Cluster => &ConfigTarget::Broker(call.user.node_id()),
         other => other,
     };
-    let configs = call.cluster.client.document_configs(asked).await?;
+    let configs = call.cluster.client.document_configs(queried).await?;
     let mut settings: Vec<_> = configs
         .into_iter()
         .map(|config| read(config, target))

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_changed_line_stands_beside_its_replacement() {
+    fn a_changed_line_shares_a_row_with_its_replacement() {
         let rows = rows(&diff::lines("a\nb\nc\nd\ne", "a\nB\nd\ne\nf"));
         let rows: Vec<_> = rows
             .iter()

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_source_of_a_restore_is_a_backup_and_that_of_a_migration_a_cluster() {
+    fn a_restore_has_a_backup_as_its_source_and_a_migration_has_a_cluster() {
         for (value, kind) in [
             ("c1/t", "cluster"),
             ("c1/", "cluster"),

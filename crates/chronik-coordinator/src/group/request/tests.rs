@@ -8,7 +8,7 @@ use chronik_protocol::generated::offset_commit_request::{
 use super::*;
 
 #[test]
-fn a_join_says_what_its_version_means() {
+fn a_join_group_turns_its_version_into_explicit_fields() {
     let join = |version, request: JoinGroupRequest| {
         JoinGroup::from_wire(request, version, Client::default(), Uuid::ZERO)
     };
@@ -36,7 +36,7 @@ fn a_join_says_what_its_version_means() {
     assert!(newest.skip_assignment_allowed);
     assert!(
         !newest.requires_known_member_id,
-        "a static member has a name"
+        "a static member is identified by its instance id"
     );
     let negative = JoinGroupRequest {
         session_timeout_ms: i32::MIN,
@@ -46,7 +46,7 @@ fn a_join_says_what_its_version_means() {
 }
 
 #[test]
-fn an_old_leave_is_of_one_member() {
+fn a_leave_group_before_v3_has_exactly_one_member() {
     let request = LeaveGroupRequest {
         member_id: "m".into(),
         ..LeaveGroupRequest::default()
@@ -86,12 +86,12 @@ fn a_commit_has_no_sentinels() {
     };
     let old = commit(-1, -1, 8);
     assert_eq!((old.generation, old.retention), (None, None));
-    assert_eq!((old.member, old.tells_group_not_found), (None, false));
+    assert_eq!((old.member, old.supports_member_epochs), (None, false));
     let part = &old.topics[0].partitions[0];
     assert_eq!((part.leader_epoch, part.metadata.as_str()), (None, ""));
     assert_eq!(old.topics[0].topic_id, None);
     let new = commit(0, 5, 9);
     assert_eq!(new.generation, Some(0));
     assert_eq!(new.retention, Some(Duration::from_millis(5)));
-    assert!(new.tells_group_not_found);
+    assert!(new.supports_member_epochs);
 }

@@ -27,7 +27,7 @@ use crate::group::view::GroupState;
 pub(crate) const TOMBSTONES_MAX: usize = 1000;
 
 /// The start of an offset's retention period.
-enum Base {
+enum RetentionStart {
     /// The time when the group became empty, or the commit time if that is unknown.
     Empty(Option<Timestamp>),
     Commit,
@@ -57,42 +57,50 @@ impl Group {
             return shared.arm(&self.id, Kind::Expiry, now.instant + wait);
         }
         let expired = self.expired(shared, now);
-        let all =
+        let all_expired =
             expired.len() == self.offsets.len() && !shared.pending_offsets.has_group(&self.id);
-        let mut some = 0;
+        let mut removed = 0;
         for (topic, partition) in expired.iter().take(TOMBSTONES_MAX) {
             let key = offsets::key(&self.id, topic, *partition);
             if !shared.record_if_it_fits(encoding::offset_tombstone(&key)) {
                 break;
             }
-            some += 1;
+            removed += 1;
         }
-        if some > 0 {
+        if removed > 0 {
             shared.notify(Notice::OffsetsExpired {
                 group: self.id.clone(),
-                count: some,
+                count: removed,
             });
         }
-        if some < expired.len() {
+        if removed < expired.len() {
             // If not even one tombstone fitted into the batch, an immediate retry would fail too.
-            let wait = if some > 0 { Duration::ZERO } else { interval };
+            let wait = if removed > 0 {
+                Duration::ZERO
+            } else {
+                interval
+            };
             shared.arm(&self.id, Kind::Expiry, now.instant + wait);
             return;
         }
-        if all && self.is_idle() {
+        if all_expired && self.is_idle() {
             let mut tombstones = self.tombstones().into_iter();
             if self.is_stored() && !tombstones.all(|record| shared.record_if_it_fits(record)) {
-                let wait = if some > 0 { Duration::ZERO } else { interval };
+                let wait = if removed > 0 {
+                    Duration::ZERO
+                } else {
+                    interval
+                };
                 shared.arm(&self.id, Kind::Expiry, now.instant + wait);
             }
-        } else if !all || self.state() == GroupState::Empty {
+        } else if !all_expired || self.state() == GroupState::Empty {
             shared.arm(&self.id, Kind::Expiry, now.instant + interval);
         }
     }
 
     /// Returns a record that keeps the group until the next retention check after its offsets are deleted, as in Kafka.
     /// Returns `None` if the group remains even without such a record.
-    pub(crate) fn keeping_record(&self, now: Now) -> Option<Result<Record, EncodeError>> {
+    pub(crate) fn keep_alive_record(&self, now: Now) -> Option<Result<Record, EncodeError>> {
         (self.is_idle() && !self.is_stored()).then(|| {
             let (key, value) = ClassicGroup::first_record(&self.id, now);
             encoding::group(&key, Some(&value))
@@ -103,7 +111,7 @@ impl Group {
     pub(crate) fn expires_at(&self, shared: &Shared) -> Option<Timestamp> {
         let (base, retention) = (self.base(), shared.settings.offsets_retention);
         match &self.kind {
-            _ if self.members() > 0 || matches!(base, Base::Never) => None,
+            _ if self.members() > 0 || matches!(base, RetentionStart::Never) => None,
             GroupKind::Share(group) => group
                 .last_use()
                 .filter(|_| group.has_state())
@@ -121,7 +129,7 @@ impl Group {
         let base = self.base();
         let mut expired = Vec::new();
         for topic in self.offsets.topics() {
-            if matches!(base, Base::Never) || self.is_subscribed_to(topic) {
+            if matches!(base, RetentionStart::Never) || self.is_subscribed_to(topic) {
                 continue;
             }
             for (partition, committed) in self.offsets.of(topic) {
@@ -134,29 +142,35 @@ impl Group {
         expired
     }
 
-    fn base(&self) -> Base {
+    fn base(&self) -> RetentionStart {
         match &self.kind {
-            GroupKind::Classic(group) if group.protocol_type.is_none() => Base::Commit,
+            GroupKind::Classic(group) if group.protocol_type.is_none() => RetentionStart::Commit,
             GroupKind::Classic(group) if group.state == ClassicState::Empty => {
-                Base::Empty(group.state_since)
+                RetentionStart::Empty(group.state_since)
             }
-            GroupKind::Classic(group) if group.has_known_subscriptions() => Base::Commit,
-            GroupKind::Classic(_) => Base::Never,
-            GroupKind::Consumer(group) => group.empty_since().map_or(Base::Commit, Base::CommitOr),
-            GroupKind::Streams(group) => group.empty_since().map_or(Base::Commit, Base::CommitOr),
-            GroupKind::Share(_) => Base::Commit,
+            GroupKind::Classic(group) if group.has_known_subscriptions() => RetentionStart::Commit,
+            GroupKind::Classic(_) => RetentionStart::Never,
+            GroupKind::Consumer(group) => group
+                .empty_since()
+                .map_or(RetentionStart::Commit, RetentionStart::CommitOr),
+            GroupKind::Streams(group) => group
+                .empty_since()
+                .map_or(RetentionStart::Commit, RetentionStart::CommitOr),
+            GroupKind::Share(_) => RetentionStart::Commit,
         }
     }
 }
 
-fn expires(committed: &Committed, base: &Base, retention: Duration) -> Timestamp {
+fn expires(committed: &Committed, base: &RetentionStart, retention: Duration) -> Timestamp {
     if let Some(at) = committed.expires_at {
         return at;
     }
     let base = match base {
-        Base::Empty(Some(since)) => *since,
-        Base::CommitOr(since) => committed.committed_at.max(*since),
-        Base::Empty(None) | Base::Commit | Base::Never => committed.committed_at,
+        RetentionStart::Empty(Some(since)) => *since,
+        RetentionStart::CommitOr(since) => committed.committed_at.max(*since),
+        RetentionStart::Empty(None) | RetentionStart::Commit | RetentionStart::Never => {
+            committed.committed_at
+        }
     };
     after(base, retention)
 }

@@ -9,7 +9,7 @@ use super::{Group, GroupKind};
 use crate::group::offsets::Committed;
 use crate::group::request::Client;
 use crate::group::shared::Shared;
-use crate::group::view::GroupReading;
+use crate::group::view::GroupSubscriptionView;
 use crate::group::view::{GroupView, MemberView};
 
 impl Group {
@@ -52,16 +52,20 @@ impl Group {
         let share_offsets = share
             .into_iter()
             .flat_map(|group| group.offsets(shared))
-            .filter_map(|it| {
+            .filter_map(|share_offset| {
                 let position = Committed {
-                    offset: it.start.plus(it.finished),
+                    offset: share_offset.start.plus(share_offset.finished),
                     leader_epoch: None,
                     metadata: None,
                     committed_at: Timestamp::from_millis(0),
                     expires_at: None,
-                    topic_id: Some(it.topic),
+                    topic_id: Some(share_offset.topic),
                 };
-                Some((shared.cluster.topic_name(it.topic)?, it.partition, position))
+                Some((
+                    shared.cluster.topic_name(share_offset.topic)?,
+                    share_offset.partition,
+                    position,
+                ))
             });
         self.offsets.iter().chain(share_offsets)
     }
@@ -83,7 +87,7 @@ impl Group {
         }
     }
 
-    pub(crate) fn reading(&self, shared: &Shared, offsets_max: usize) -> GroupReading {
+    pub(crate) fn reading(&self, shared: &Shared, offsets_max: usize) -> GroupSubscriptionView {
         let subscribed_topics = match &self.kind {
             GroupKind::Classic(group) => group.subscribed_topics().cloned().collect(),
             _ => self
@@ -93,7 +97,7 @@ impl Group {
                 .map(Into::into)
                 .collect(),
         };
-        GroupReading {
+        GroupSubscriptionView {
             view: self.view(shared, offsets_max),
             subscribed_topics,
             expires_at: self.expires_at(shared),

@@ -34,7 +34,7 @@ impl Acknowledgement {
                 "The acknowledgement batches are not in ascending order."
             } else if types.len() != 1 && i64::try_from(types.len()) != Ok(last - first + 1) {
                 "An acknowledgement batch needs one type, or one for each offset."
-            } else if !types.iter().all(|it| (GAP..=newest).contains(it)) {
+            } else if !types.iter().all(|code| (GAP..=newest).contains(code)) {
                 "An acknowledgement batch has an invalid acknowledge type."
             } else {
                 previous = *last;
@@ -55,7 +55,7 @@ impl Delivery {
         now: Instant,
         settings: &DeliverySettings,
     ) -> Result<(), Refusal> {
-        let current = all.iter().filter(|it| it.last >= self.start);
+        let current = all.iter().filter(|batch| batch.last >= self.start);
         for acknowledgement in current {
             self.check(member, acknowledgement, settings)?;
         }

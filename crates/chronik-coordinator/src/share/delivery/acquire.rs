@@ -47,7 +47,7 @@ impl Acquired {
 }
 
 /// An acquisition in progress.
-struct Taking<'a> {
+struct Acquisition<'a> {
     member: &'a Str,
     until: Instant,
     left: AcquireLimit,
@@ -77,7 +77,7 @@ impl Delivery {
         if limit.records <= 0 || from.get() > self.end() {
             return Vec::new();
         }
-        let mut taking = Taking {
+        let mut acquisition = Acquisition {
             member,
             until: now + settings.lock_duration,
             left: limit,
@@ -106,18 +106,23 @@ impl Delivery {
                 let end = offsets.end.min(full.saturating_add(overshoot));
                 self.extend(end, 0, State::Available);
             }
-            self.take(at..offsets.end, &mut taking, settings);
+            self.take(at..offsets.end, &mut acquisition, settings);
             at = offsets.end;
-            if taking.left.records <= 0 || at > self.end() {
+            if acquisition.left.records <= 0 || at > self.end() {
                 break;
             }
         }
         self.normalize();
-        taking.acquired
+        acquisition.acquired
     }
 
     /// Acquires the available records of one batch.
-    fn take(&mut self, offsets: Range<i64>, taking: &mut Taking<'_>, settings: &DeliverySettings) {
+    fn take(
+        &mut self,
+        offsets: Range<i64>,
+        acquisition: &mut Acquisition<'_>,
+        settings: &DeliverySettings,
+    ) {
         self.split(offsets.start);
         let mut at = offsets.start;
         while let Some((&first, run)) = self.runs.range(at..offsets.end).next() {
@@ -126,31 +131,31 @@ impl Delivery {
                 continue;
             }
             let (mut length, count) = (at - first, run.count.saturating_add(1));
-            if taking.left.is_exact {
-                length = length.min(taking.left.records);
+            if acquisition.left.is_exact {
+                length = length.min(acquisition.left.records);
             }
             let suspect = suspect_length(length, run.count, settings);
-            if suspect.is_some() && !taking.acquired.is_empty() {
-                taking.left.records = 0;
+            if suspect.is_some() && !acquisition.acquired.is_empty() {
+                acquisition.left.records = 0;
                 return;
             }
             let end = first + suspect.unwrap_or(length);
             for run in self.runs_in(first..end) {
-                let (member, until) = (taking.member.clone(), taking.until);
+                let (member, until) = (acquisition.member.clone(), acquisition.until);
                 (run.state, run.count) = (State::Acquired { member, until }, count);
             }
-            match taking.acquired.last_mut() {
+            match acquisition.acquired.last_mut() {
                 Some(last) if last.offsets.end == first && last.count == count => {
                     last.offsets.end = end;
                 }
-                _ => taking.acquired.push(Acquired {
+                _ => acquisition.acquired.push(Acquired {
                     offsets: first..end,
                     count,
                 }),
             }
-            taking.left.records -= end - first;
-            if suspect.is_some() || taking.left.is_exact && taking.left.records <= 0 {
-                taking.left.records = 0;
+            acquisition.left.records -= end - first;
+            if suspect.is_some() || acquisition.left.is_exact && acquisition.left.records <= 0 {
+                acquisition.left.records = 0;
                 return;
             }
         }

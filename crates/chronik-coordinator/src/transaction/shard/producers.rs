@@ -161,7 +161,7 @@ impl TransactionShard {
         match before.map(|before| bytes.saturating_sub(before.memory_bytes(id))) {
             None => self.memory.fits(bytes),
             Some(0) => true,
-            Some(growth) => self.memory.fits_known(growth),
+            Some(growth) => self.memory.fits_for_existing(growth),
         }
     }
 }

@@ -23,11 +23,12 @@ impl Rules {
         result: Option<TransactionResult>,
         started: Option<Timestamp>,
     ) -> Transition {
-        let is_in_use = |it: &TransactionMetadata| {
-            !it.producer.id.is_imported()
-                && (it.state.is_open()
-                    || started
-                        .is_none_or(|at| elapsed(it.updated, at.min(self.now)) <= self.timeout_max))
+        let is_in_use = |local: &TransactionMetadata| {
+            !local.producer.id.is_imported()
+                && (local.state.is_open()
+                    || started.is_none_or(|at| {
+                        elapsed(local.updated, at.min(self.now)) <= self.timeout_max
+                    }))
         };
         if current.is_some_and(is_in_use) {
             return Transition::Keep(Reply::Imported(false));
@@ -55,7 +56,7 @@ impl Rules {
 
     /// Returns the first producer of an imported id in this cluster. The new producer id may equal the one in the
     /// source cluster, so the epoch is bumped to tell them apart.
-    pub(super) fn succeed(&self, imported: Producer) -> Result<Producer, Reply> {
+    pub(super) fn first_local_producer(&self, imported: Producer) -> Result<Producer, Reply> {
         let unused = self.unused.ok_or(Reply::NeedsProducerId)?;
         let epoch = imported.bumped().epoch;
         self.usable(Producer { epoch, ..unused })

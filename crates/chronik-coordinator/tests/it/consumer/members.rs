@@ -52,7 +52,7 @@ fn a_partition_moves_only_after_its_owner_has_revoked_it() {
 }
 
 #[test]
-fn only_the_current_epoch_and_a_lost_response_are_accepted() {
+fn only_the_current_epoch_or_the_previous_one_after_a_lost_response_is_accepted() {
     let mut bench = start(Settings::default());
     assert_eq!(bench.beat(beat("a", 2)), "GROUP_ID_NOT_FOUND");
     bench.stable_pair(join("b"));
@@ -155,7 +155,7 @@ fn new_partitions_and_topics_are_assigned_and_deleted_ones_revoked() {
 }
 
 #[test]
-fn the_target_waits_for_the_interval_but_an_unsubscribed_topic_does_not() {
+fn the_assignment_interval_delays_the_target_but_not_revoking_an_unsubscribed_topic() {
     let mut bench = start(Settings::default());
     bench.set_cluster([4, 0, 0], seconds(1));
     bench.beat(join("a"));
@@ -234,10 +234,10 @@ fn a_target_larger_than_a_batch_is_written_in_parts() {
 
 #[test]
 fn members_are_bounded_by_the_group_size_and_by_the_memory_budget() {
-    let room = Arc::new(CoordinatorMemory::new(20_000));
+    let memory_budget = Arc::new(CoordinatorMemory::new(20_000));
     let mut bench = start(Settings {
         consumer_group_size_max: 2,
-        room: room.clone(),
+        memory_budget: memory_budget.clone(),
         ..Settings::default()
     });
     bench.set_cluster([4, 1_000, 0], Duration::ZERO);
@@ -247,18 +247,18 @@ fn members_are_bounded_by_the_group_size_and_by_the_memory_budget() {
         ..join("a")
     };
     assert_eq!(bench.beat(large), "GROUP_MAX_SIZE_REACHED");
-    assert_eq!(room.used(), 0);
+    assert_eq!(memory_budget.used(), 0);
     bench.stable_pair(join("b"));
     assert_eq!(bench.beat(join("c")), "GROUP_MAX_SIZE_REACHED");
-    assert!(room.used() > 4_000);
+    assert!(memory_budget.used() > 4_000);
     bench.pass(seconds(45 + 600));
-    assert_eq!((bench.state(), room.used()), ("Dead", 0));
+    assert_eq!((bench.state(), memory_budget.used()), ("Dead", 0));
 }
 
 #[test]
 fn a_member_whose_partitions_exceed_the_budget_waits_and_keeps_its_session() {
     let mut bench = start(Settings {
-        room: Arc::new(CoordinatorMemory::new(20_000)),
+        memory_budget: Arc::new(CoordinatorMemory::new(20_000)),
         ..Settings::default()
     });
     bench.beat(join("a"));
@@ -272,7 +272,7 @@ fn a_member_whose_partitions_exceed_the_budget_waits_and_keeps_its_session() {
 }
 
 #[test]
-fn members_that_join_during_a_rebalance_start_no_other() {
+fn members_that_join_during_a_rebalance_do_not_start_another_rebalance() {
     let mut bench = start(Settings::default());
     for member in ["a", "b", "c", "d"] {
         bench.beat(join(member));

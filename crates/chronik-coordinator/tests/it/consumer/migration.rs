@@ -55,7 +55,7 @@ pub(super) fn send_sync(
             );
         (id.clone(), encode_assignment(topics.collect(), 1).unwrap())
     });
-    bench.ask(Request::SyncGroup(SyncGroup {
+    bench.send_request(Request::SyncGroup(SyncGroup {
         group: "g".into(),
         generation,
         member: member.clone(),
@@ -106,7 +106,7 @@ fn a_live_group_moves_to_the_consumer_protocol_and_back() {
     let commit_in = |generation| OffsetCommit {
         member: Some(old.clone()),
         generation: Some(generation),
-        tells_group_not_found: false,
+        supports_member_epochs: false,
         ..commit("orders", 3, 9)
     };
     assert_eq!(bench.commit(commit_in(generation)), ErrorCode::None);
@@ -194,7 +194,7 @@ fn user_data_in_an_assignment_prevents_an_upgrade_except_with_cooperative_sticky
         let joined = bench.join_reply(ticket);
         // Version 0, no partitions, and one byte of user data.
         let assignment = Bytes::from_static(b"\0\0\0\0\0\0\0\0\0\x01x");
-        let ticket = bench.ask(Request::SyncGroup(SyncGroup {
+        let ticket = bench.send_request(Request::SyncGroup(SyncGroup {
             group: "g".into(),
             generation: joined.generation_id,
             member: joined.member_id.clone(),

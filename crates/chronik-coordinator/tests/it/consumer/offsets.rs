@@ -14,7 +14,7 @@ fn commit_of(member: &str, epoch: i32, partition: i32) -> OffsetCommit {
 }
 
 #[test]
-fn an_older_epoch_commits_only_partitions_held_since_then() {
+fn an_older_member_epoch_may_commit_only_partitions_that_were_assigned_by_then() {
     let mut bench = start(Settings::default());
     bench.stable_pair(join("b"));
     bench.beat(beat("b", -1));
@@ -29,7 +29,7 @@ fn an_older_epoch_commits_only_partitions_held_since_then() {
     ] {
         let commit = commit_of("a", epoch, partition);
         let old_version = OffsetCommit {
-            tells_group_not_found: false,
+            supports_member_epochs: false,
             ..commit.clone()
         };
         let codes = (
@@ -53,7 +53,7 @@ fn an_older_epoch_commits_only_partitions_held_since_then() {
     );
     assert_eq!(bench.commit_in(2, commit("orders", 0, 1)), ErrorCode::None);
     let version_8 = OffsetCommit {
-        tells_group_not_found: false,
+        supports_member_epochs: false,
         ..commit_of("a", 4, 0)
     };
     assert_eq!(bench.commit(version_8), ErrorCode::UnsupportedVersion);
@@ -105,7 +105,7 @@ fn offsets_of_subscribed_topics_stay_and_expire_after_the_last_member() {
     let codes = deleted
         .topics
         .iter()
-        .map(|it| error(it.partitions[0].error_code));
+        .map(|topic| error(topic.partitions[0].error_code));
     assert!(codes.eq([ErrorCode::GroupSubscribedToTopic, ErrorCode::None]));
     assert_eq!(TOPICS.map(|topic| bench.fetch(topic, 0)), [5, -1, 5]);
     for _ in 0..4 {

@@ -74,7 +74,11 @@ fn the_result_of_an_expression_is_deleted_with_its_last_subscriber() {
     );
     let is_stored = |bench: &Bench| {
         let mut records = bench.log.iter().rev();
-        records.find(|it| it.key[1] == 16).unwrap().value.is_some()
+        records
+            .find(|record| record.key[1] == 16)
+            .unwrap()
+            .value
+            .is_some()
     };
     assert_eq!(bench.beat(with_pattern(beat("a", 2), "")), "2 []");
     assert!(is_stored(&bench));

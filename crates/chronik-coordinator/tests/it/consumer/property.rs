@@ -133,7 +133,7 @@ impl World {
                 self.partitions[topic] += more;
                 // In this model the classic leader does not watch the topic metadata, so the classic clients are made
                 // to rejoin.
-                for client in self.clients.iter_mut().filter(|it| it.is_classic) {
+                for client in self.clients.iter_mut().filter(|client| client.is_classic) {
                     client.is_full = true;
                 }
                 self.bench
@@ -234,7 +234,11 @@ impl World {
             Reply::JoinGroup(joined) => {
                 let (id, generation) = (joined.member_id, joined.generation_id);
                 if joined.error_code == 0 {
-                    let ids: Vec<Str> = joined.members.into_iter().map(|it| it.member_id).collect();
+                    let ids: Vec<Str> = joined
+                        .members
+                        .into_iter()
+                        .map(|member| member.member_id)
+                        .collect();
                     let assignments = self.assign_as_leader(&ids);
                     let ticket = send_sync(&mut self.bench, &id, generation, &assignments);
                     (self.clients[at].waiting, self.clients[at].epoch) = (Some(ticket), generation);
@@ -265,8 +269,9 @@ impl World {
     fn assign_as_leader(&self, ids: &[Str]) -> Vec<(Str, Partitions)> {
         let mut assigned: BTreeMap<Str, Partitions> = BTreeMap::new();
         for (n, partition) in self.all_partitions(7).into_iter().enumerate() {
-            let subscribes =
-                |it: &&Consumer| ids.contains(&it.id) && it.topics >> partition.0 & 1 == 1;
+            let subscribes = |consumer: &&Consumer| {
+                ids.contains(&consumer.id) && consumer.topics >> partition.0 & 1 == 1
+            };
             if let Some(client) = self.clients.iter().filter(subscribes).cycle().nth(n) {
                 assigned
                     .entry(client.id.clone())
@@ -324,7 +329,10 @@ impl World {
     }
 
     fn settle(&mut self) {
-        let topics = self.clients.iter().fold(0, |topics, it| topics | it.topics);
+        let topics = self
+            .clients
+            .iter()
+            .fold(0, |topics, client| topics | client.topics);
         for _ in 0..60 {
             for at in [0, 1, 2, 3, 0, 1, 2, 3] {
                 self.apply(Action::Step(at, Fault::None));
@@ -333,7 +341,7 @@ impl World {
             let owned: Partitions = self
                 .clients
                 .iter()
-                .flat_map(|it| it.owned.clone())
+                .flat_map(|client| client.owned.clone())
                 .collect();
             if self.bench.state() == "Stable" && owned == self.all_partitions(topics) {
                 return;

@@ -87,14 +87,20 @@ fn only_the_record_that_crashes_its_consumer_is_archived() {
         let mut attempts = 0;
         while delivery.start().get() < 40 {
             let acquired = acquire(&mut delivery, 0..40, 500, false);
-            let offsets: Vec<i64> = acquired.into_iter().flat_map(|it| it.offsets).collect();
+            let offsets: Vec<i64> = acquired
+                .into_iter()
+                .flat_map(|range| range.offsets)
+                .collect();
             assert!(!offsets.is_empty());
             if offsets.contains(&poison) {
                 attempts += 1;
                 delivery.release_member(&"a".into(), Instant::default(), &SETTINGS);
                 continue;
             }
-            let all: Vec<_> = offsets.iter().map(|it| ack(*it, *it, &[ACCEPT])).collect();
+            let all: Vec<_> = offsets
+                .iter()
+                .map(|offset| ack(*offset, *offset, &[ACCEPT]))
+                .collect();
             acknowledge(&mut delivery, &all).unwrap();
             accepted.extend(offsets);
         }
@@ -151,7 +157,7 @@ const BACKOFF: ReleaseBackoff = ReleaseBackoff {
 };
 
 #[test]
-fn a_wait_doubles_and_varies_by_a_fifth_within_the_maximum() {
+fn the_backoff_doubles_with_20_percent_jitter_up_to_the_maximum() {
     let fixed = ReleaseBackoff {
         is_exponential: false,
         ..BACKOFF
@@ -336,7 +342,7 @@ impl World {
     fn is_record(&self, offset: i64) -> bool {
         self.log
             .iter()
-            .any(|it| it.is_delivered && it.offsets.contains(&offset))
+            .any(|batch| batch.is_delivered && batch.offsets.contains(&offset))
     }
 
     const fn given_up(&self) -> Record {
@@ -388,7 +394,10 @@ impl World {
         let Some(from) = self.delivery.next_offset(&self.settings) else {
             return Vec::new();
         };
-        let batches = self.log.iter().filter(|it| it.offsets.end > from.get());
+        let batches = self
+            .log
+            .iter()
+            .filter(|batch| batch.offsets.end > from.get());
         let batches: Vec<_> = batches.take(3).cloned().collect();
         let (id, now) = (MEMBERS[member].into(), instant(self.second));
         let acquired = self
@@ -407,7 +416,8 @@ impl World {
             assert!(offsets.end < self.delivery.start().get() + self.settings.locks_max + 5);
         }
         assert!(records <= limit.records + if limit.is_exact { 0 } else { 4 });
-        let is_last = |it: &Acquired| it.count == self.settings.count_limit && it.count > 2;
+        let is_last =
+            |range: &Acquired| range.count == self.settings.count_limit && range.count > 2;
         assert!(
             records == 1 || !acquired.iter().any(is_last),
             "{acquired:?}"
@@ -446,7 +456,7 @@ impl World {
     }
 
     fn apply(&mut self, action: Action) {
-        let stored = |it: &Delivery| (it.start(), it.ranges());
+        let stored = |delivery: &Delivery| (delivery.start(), delivery.ranges());
         let (before, mut changes) = (stored(&self.delivery), Some(self.delivery.changes()));
         match action {
             Action::Acquire {
@@ -458,7 +468,7 @@ impl World {
                 let acquired = self.acquire(member, AcquireLimit { records, is_exact });
                 if is_cancelled {
                     self.delivery.cancel(&MEMBERS[member].into(), &acquired);
-                    for offset in acquired.into_iter().flat_map(|it| it.offsets) {
+                    for offset in acquired.into_iter().flat_map(|range| range.offsets) {
                         let record = &mut self.model[index(offset)];
                         *record = (Record::Available, record.1 - 1);
                     }
@@ -471,8 +481,8 @@ impl World {
                 types,
             } => {
                 let offsets = (0..).zip(&self.model);
-                let offsets = offsets.filter(|(_, it)| {
-                    !is_held || matches!(it.0, Record::Held(by, _) if by == member)
+                let offsets = offsets.filter(|(_, entry)| {
+                    !is_held || matches!(entry.0, Record::Held(by, _) if by == member)
                 });
                 if let Some((first, _)) = offsets.cycle().nth(at) {
                     self.acknowledge(member, first, &types);
@@ -514,14 +524,14 @@ impl World {
                 for record in self
                     .model
                     .iter_mut()
-                    .filter(|it| matches!(it.0, Record::Held(..)))
+                    .filter(|entry| matches!(entry.0, Record::Held(..)))
                 {
                     *record = (Record::Available, record.1 - 1);
                 }
             }
         }
         self.delivery.check_invariants();
-        let is_marked = changes.is_some_and(|it| it < self.delivery.changes());
+        let is_marked = changes.is_some_and(|previous| previous < self.delivery.changes());
         assert!(
             is_marked || stored(&self.delivery) == before,
             "a change would not be stored"
@@ -532,7 +542,10 @@ impl World {
     fn compare(&self) {
         let (start, ranges) = (self.delivery.start().get(), self.delivery.ranges());
         let (mut held, mut timeouts) = (0, Vec::new());
-        for (offset, &(record, count)) in (0..).zip(&self.model).filter(|it| self.is_record(it.0)) {
+        for (offset, &(record, count)) in (0..)
+            .zip(&self.model)
+            .filter(|entry| self.is_record(entry.0))
+        {
             let expected = match record {
                 Record::Available => (StoredState::Available, count),
                 Record::Held(_, until) => {
@@ -554,8 +567,10 @@ impl World {
             }
             let range = ranges
                 .iter()
-                .find(|it| (it.first..=it.last).contains(&offset));
-            let found = range.map_or((StoredState::Available, 0), |it| (it.state, it.count));
+                .find(|range| (range.first..=range.last).contains(&offset));
+            let found = range.map_or((StoredState::Available, 0), |range| {
+                (range.state, range.count)
+            });
             assert!(
                 offset < start || found == expected,
                 "offset {offset}: {found:?}, not {expected:?}"

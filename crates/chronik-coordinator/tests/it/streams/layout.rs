@@ -18,7 +18,7 @@ fn layout(topics: &[(&'static str, usize)], subtopologies: Vec<Subtopology>) -> 
     let status = response.status.unwrap().pop().unwrap();
     let missing: Vec<_> = missing
         .iter()
-        .map(|it| format!("{}={}", it.name, it.partitions))
+        .map(|topic| format!("{}={}", topic.name, topic.partitions))
         .collect();
     match missing.is_empty() {
         true => format!("{} {}", status.status_code, status.status_detail),
@@ -114,12 +114,12 @@ fn tasks_are_assigned_once_the_topics_exist_and_the_initial_delay_has_passed() {
         ..StreamsConfig::default()
     };
     set_topics(bench, &[("orders", 2)], config.clone());
-    assert_eq!(say(bench, join("a")), "1 [] status 5 status 3");
+    assert_eq!(exchange(bench, join("a")), "1 [] status 5 status 3");
     set_topics(bench, &[("orders", 2), ("store", 2)], config);
     bench.pass(seconds(2));
-    assert_eq!(say(bench, beat("a", 1)), "1 status 5");
+    assert_eq!(exchange(bench, beat("a", 1)), "1 status 5");
     bench.pass(seconds(1));
-    assert_eq!(say(bench, beat("a", 1)), "3 [0_0 0_1]");
+    assert_eq!(exchange(bench, beat("a", 1)), "3 [0_0 0_1]");
     assert_eq!(bench.state(), "Stable");
 }
 
@@ -139,10 +139,15 @@ fn the_assignor_balances_and_moves_only_the_tasks_that_a_new_member_gets() {
         );
         let after = targets(bench);
         for (total, prefix) in [(24_usize, ""), (12, "0")] {
-            let count = |tasks: &Tasks| tasks.iter().filter(|it| it.0.starts_with(prefix)).count();
+            let count = |tasks: &Tasks| {
+                tasks
+                    .iter()
+                    .filter(|task| task.0.starts_with(prefix))
+                    .count()
+            };
             let even = total / after.len()..=total.div_ceil(after.len());
             assert!(
-                after.iter().all(|it| even.contains(&count(it))),
+                after.iter().all(|target| even.contains(&count(target))),
                 "{after:?}"
             );
         }
@@ -180,7 +185,7 @@ fn a_standby_is_in_another_zone_and_takes_over_its_task() {
     let before = targets(bench);
     let holder = |all: &[Tasks], partition, is_active| {
         all.iter()
-            .position(|it| it.contains(&("0".into(), partition, is_active)))
+            .position(|target| target.contains(&("0".into(), partition, is_active)))
             .unwrap()
     };
     for partition in 0..4 {
@@ -189,12 +194,12 @@ fn a_standby_is_in_another_zone_and_takes_over_its_task() {
             zones[holder(&before, partition, false)]
         );
     }
-    assert!(before.iter().all(|it| it.len() == 2), "{before:?}");
+    assert!(before.iter().all(|target| target.len() == 2), "{before:?}");
     send(bench, beat("d", -1));
-    let orphan = before[3].iter().find(|it| it.2).unwrap().1;
+    let orphan = before[3].iter().find(|task| task.2).unwrap().1;
     assert_eq!(
         holder(&targets(bench), orphan, true),
         holder(&before, orphan, false)
     );
-    assert!(say(bench, join("untagged")).ends_with("status 6"));
+    assert!(exchange(bench, join("untagged")).ends_with("status 6"));
 }

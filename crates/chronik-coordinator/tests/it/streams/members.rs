@@ -11,7 +11,7 @@ use crate::bench::{commit, consumer};
 fn active(partitions: &[i32]) -> Tasks {
     partitions
         .iter()
-        .map(|it| ("0".into(), *it, true))
+        .map(|partition| ("0".into(), *partition, true))
         .collect()
 }
 
@@ -25,21 +25,24 @@ fn instance(id: &str, beat: Beat) -> Beat {
 /// Returns a group in which member `a` (epoch 2) must revoke task 1, and member `b` (epoch 3) waits for that task.
 fn revoking(a: Beat, b: Beat) -> Bench {
     let mut bench = start();
-    assert_eq!(say(&mut bench, a), "1 []");
+    assert_eq!(exchange(&mut bench, a), "1 []");
     bench.pass(seconds(1));
-    assert_eq!(say(&mut bench, beat("a", 1)), "2 [0_0 0_1]");
-    assert_eq!(say(&mut bench, b), "2 []");
+    assert_eq!(exchange(&mut bench, beat("a", 1)), "2 [0_0 0_1]");
+    assert_eq!(exchange(&mut bench, b), "2 []");
     bench.pass(seconds(1));
-    assert_eq!(say(&mut bench, beat("a", 2)), "2 [0_0]");
-    assert_eq!(say(&mut bench, beat("b", 2)), "3 []");
+    assert_eq!(exchange(&mut bench, beat("a", 2)), "2 [0_0]");
+    assert_eq!(exchange(&mut bench, beat("b", 2)), "3 []");
     bench
 }
 
 /// Returns a stable group in epoch 3, in which member `a` has task 0 and `b` has task 1.
 fn stable(a: Beat, b: Beat) -> Bench {
     let mut bench = revoking(a, b);
-    assert_eq!(say(&mut bench, owning("a", 2, &active(&[0]))), "3 [0_0]");
-    assert_eq!(say(&mut bench, beat("b", 3)), "3 [0_1]");
+    assert_eq!(
+        exchange(&mut bench, owning("a", 2, &active(&[0]))),
+        "3 [0_0]"
+    );
+    assert_eq!(exchange(&mut bench, beat("b", 3)), "3 [0_1]");
     assert_eq!(bench.state(), "Stable");
     bench
 }
@@ -49,8 +52,8 @@ fn static_pair() -> Bench {
 }
 
 fn stop_both(bench: &mut Bench) {
-    assert_eq!(say(bench, instance("one", beat("a", -2))), "-2");
-    assert_eq!(say(bench, instance("two", beat("b", -2))), "-2");
+    assert_eq!(exchange(bench, instance("one", beat("a", -2))), "-2");
+    assert_eq!(exchange(bench, instance("two", beat("b", -2))), "-2");
 }
 
 fn restarted(id: &str, process: &str, beat: Beat) -> Beat {
@@ -64,20 +67,20 @@ fn restarted(id: &str, process: &str, beat: Beat) -> Beat {
 fn a_member_that_never_revokes_is_removed_after_its_rebalance_timeout() {
     let bench = &mut revoking(join("a"), join("b"));
     bench.pass(seconds(19));
-    assert_eq!(say(bench, owning("a", 2, &active(&[0, 1]))), "2 [0_0]");
-    assert_eq!(say(bench, beat("b", 3)), "3");
+    assert_eq!(exchange(bench, owning("a", 2, &active(&[0, 1]))), "2 [0_0]");
+    assert_eq!(exchange(bench, beat("b", 3)), "3");
     bench.pass(seconds(1));
-    assert_eq!(say(bench, beat("a", 2)), "UNKNOWN_MEMBER_ID");
-    assert_eq!(say(bench, beat("b", 3)), "4 [0_0 0_1]");
+    assert_eq!(exchange(bench, beat("a", 2)), "UNKNOWN_MEMBER_ID");
+    assert_eq!(exchange(bench, beat("b", 3)), "4 [0_0 0_1]");
 }
 
 #[test]
 fn only_the_previous_epoch_with_a_subset_of_the_tasks_is_not_fenced() {
     let bench = &mut stable(join("a"), join("b"));
-    assert_eq!(say(bench, owning("a", 2, &active(&[0]))), "3 [0_0]");
+    assert_eq!(exchange(bench, owning("a", 2, &active(&[0]))), "3 [0_0]");
     for (epoch, owned) in [(2, &[0, 1][..]), (1, &[]), (4, &[0])] {
         assert_eq!(
-            say(bench, owning("a", epoch, &active(owned))),
+            exchange(bench, owning("a", epoch, &active(owned))),
             "FENCED_MEMBER_EPOCH"
         );
     }
@@ -87,19 +90,19 @@ fn only_the_previous_epoch_with_a_subset_of_the_tasks_is_not_fenced() {
 fn a_static_member_gets_its_tasks_back_without_a_rebalance() {
     let bench = &mut static_pair();
     let successor = || restarted("one", "a", join("a2"));
-    assert_eq!(say(bench, successor()), "UNRELEASED_INSTANCE_ID");
-    assert_eq!(say(bench, instance("one", beat("a", -2))), "-2");
+    assert_eq!(exchange(bench, successor()), "UNRELEASED_INSTANCE_ID");
+    assert_eq!(exchange(bench, instance("one", beat("a", -2))), "-2");
     bench.restart_compacted();
-    assert_eq!(say(bench, successor()), "3 [0_0]");
+    assert_eq!(exchange(bench, successor()), "3 [0_0]");
     assert_eq!(
-        say(bench, instance("one", beat("a", 3))),
+        exchange(bench, instance("one", beat("a", 3))),
         "FENCED_INSTANCE_ID"
     );
     assert_eq!((bench.state(), describe(bench).group_epoch), ("Stable", 3));
 }
 
 #[test]
-fn a_static_member_that_moves_to_another_process_does_not_bring_a_task_that_it_has() {
+fn a_static_member_that_moves_to_another_process_drops_tasks_which_that_process_has() {
     let bench = &mut static_pair();
     let config = StreamsConfig {
         standby_replicas: 1,
@@ -108,29 +111,35 @@ fn a_static_member_that_moves_to_another_process_does_not_bring_a_task_that_it_h
     set_topics(bench, &[("orders", 2), ("store", 2)], config);
     send(bench, beat("b", 3));
     bench.pass(seconds(1));
-    assert_eq!(say(bench, beat("b", 3)), "4 [(0_0) 0_1]");
+    assert_eq!(exchange(bench, beat("b", 3)), "4 [(0_0) 0_1]");
     send(bench, instance("one", beat("a", -2)));
-    assert_eq!(say(bench, restarted("one", "b", join("a2"))), "4 []");
+    assert_eq!(exchange(bench, restarted("one", "b", join("a2"))), "4 []");
 }
 
 #[test]
 fn the_topology_changes_only_while_no_other_member_runs_and_its_old_tasks_are_dropped() {
     let bench = &mut static_pair();
     let changed = |member| join_with(member, vec![reading("new", &["orders"])]);
-    assert_eq!(say(bench, changed("c")), "INVALID_REQUEST");
+    assert_eq!(exchange(bench, changed("c")), "INVALID_REQUEST");
     stop_both(bench);
-    assert_eq!(say(bench, restarted("one", "a", changed("a2"))), "3 []");
-    assert_eq!(say(bench, restarted("two", "b", changed("b2"))), "3 []");
+    assert_eq!(
+        exchange(bench, restarted("one", "a", changed("a2"))),
+        "3 []"
+    );
+    assert_eq!(
+        exchange(bench, restarted("two", "b", changed("b2"))),
+        "3 []"
+    );
     bench.pass(seconds(1));
-    assert_eq!(say(bench, beat("a2", 3)), "4 [new_0]");
-    assert_eq!(say(bench, beat("b2", 3)), "4 [new_1]");
+    assert_eq!(exchange(bench, beat("a2", 3)), "4 [new_0]");
+    assert_eq!(exchange(bench, beat("b2", 3)), "4 [new_1]");
 }
 
 #[test]
 fn a_shutdown_reaches_every_member_and_ends_when_all_have_stopped() {
     let bench = &mut static_pair();
     assert_eq!(
-        say(
+        exchange(
             bench,
             Beat {
                 shutdown_application: true,
@@ -139,9 +148,12 @@ fn a_shutdown_reaches_every_member_and_ends_when_all_have_stopped() {
         ),
         "3 status 4"
     );
-    assert_eq!(say(bench, beat("b", 3)), "3 status 4");
+    assert_eq!(exchange(bench, beat("b", 3)), "3 status 4");
     stop_both(bench);
-    assert_eq!(say(bench, restarted("one", "a", join("a2"))), "3 [0_0]");
+    assert_eq!(
+        exchange(bench, restarted("one", "a", join("a2"))),
+        "3 [0_0]"
+    );
 }
 
 #[test]
@@ -193,13 +205,16 @@ fn endpoints_are_sent_whenever_they_have_changed() {
             },
         );
         known = response.endpoint_information_epoch;
-        let all = response.partitions_by_user_endpoint?.into_iter().map(|it| {
-            let served = &it.active_partitions[0];
-            format!(
-                "{} {} {:?};",
-                it.user_endpoint.host, served.topic, served.partitions
-            )
-        });
+        let all = response
+            .partitions_by_user_endpoint?
+            .into_iter()
+            .map(|endpoint| {
+                let served = &endpoint.active_partitions[0];
+                format!(
+                    "{} {} {:?};",
+                    endpoint.user_endpoint.host, served.topic, served.partitions
+                )
+            });
         Some(all.collect::<String>())
     };
     assert_eq!(endpoints(bench).unwrap(), "ha orders [0];hb orders [1];");
@@ -215,9 +230,9 @@ fn an_empty_group_changes_between_the_classic_and_the_streams_protocol_with_its_
     assert_eq!(bench.commit(commit("orders", 0, 7)), ErrorCode::None);
     for _round in 0..2 {
         let (ids, _) = bench.stable(vec![consumer("c")]);
-        assert_eq!(say(bench, join("a")), "GROUP_ID_NOT_FOUND");
+        assert_eq!(exchange(bench, join("a")), "GROUP_ID_NOT_FOUND");
         bench.leave(&[(Some(&ids[0]), None)]);
-        assert_eq!(say(bench, join("a")), "1 []");
+        assert_eq!(exchange(bench, join("a")), "1 []");
         bench.restart_compacted();
         assert_eq!(
             (bench.group().group_type, bench.fetch("orders", 0)),
@@ -230,7 +245,7 @@ fn an_empty_group_changes_between_the_classic_and_the_streams_protocol_with_its_
         );
         assert_eq!(bench.beat(crate::consumer::join("c")), "GROUP_ID_NOT_FOUND");
         assert_eq!(bench.delete_group(), ErrorCode::NonEmptyGroup);
-        assert_eq!(say(bench, beat("a", -1)), "-1");
+        assert_eq!(exchange(bench, beat("a", -1)), "-1");
     }
     assert_eq!(bench.delete_group(), ErrorCode::None);
     bench.restart_compacted();
@@ -248,7 +263,7 @@ fn a_group_expires_after_its_last_member_has_timed_out() {
 
 /// Every later release must load the sample.
 #[test]
-fn the_records_are_those_of_the_sample() {
+fn the_records_match_the_sample() {
     let a = Beat {
         client_tags: Some(zone("east")),
         ..serving("ha", instance("one", join("a")))
@@ -262,7 +277,7 @@ fn the_records_are_those_of_the_sample() {
     assert_eq!(describe(bench), describe(written));
     let dynamic = describe(bench).members.remove(1);
     assert_eq!((dynamic.instance_id, dynamic.rack_id), (None, None));
-    assert_eq!(say(bench, beat("b", 3)), "3");
-    assert_eq!(say(bench, owning("a", 2, &active(&[0]))), "3 [0_0]");
-    assert_eq!(say(bench, beat("b", 3)), "3 [0_1]");
+    assert_eq!(exchange(bench, beat("b", 3)), "3");
+    assert_eq!(exchange(bench, owning("a", 2, &active(&[0]))), "3 [0_0]");
+    assert_eq!(exchange(bench, beat("b", 3)), "3 [0_1]");
 }

@@ -157,7 +157,10 @@ impl World {
                 // A member that the coordinator has removed stops its tasks.
                 let known = describe(&mut self.bench).members;
                 for member in &mut self.members {
-                    if known.iter().all(|it| *it.member_id != *member.id) {
+                    if known
+                        .iter()
+                        .all(|described| *described.member_id != *member.id)
+                    {
                         (member.epoch, member.owned, member.assigned) = Default::default();
                     }
                 }
@@ -210,14 +213,20 @@ impl World {
             self.apply(&Action::Pass(time));
         }
         assert_eq!(self.bench.state(), "Stable");
-        let count = |it: &Member, is_active| it.owned.iter().filter(|it| it.2 == is_active).count();
+        let count = |holder: &Member, is_active| {
+            holder
+                .owned
+                .iter()
+                .filter(|task| task.2 == is_active)
+                .count()
+        };
         let total = |is_active| {
             self.members
                 .iter()
-                .map(|it| count(it, is_active))
+                .map(|member| count(member, is_active))
                 .sum::<usize>()
         };
-        let processes: BTreeSet<_> = self.members.iter().map(|it| it.process).collect();
+        let processes: BTreeSet<_> = self.members.iter().map(|member| member.process).collect();
         let tasks = self.partitions + 2;
         assert_eq!(total(true), tasks);
         assert_eq!(
@@ -228,7 +237,7 @@ impl World {
         assert!(
             self.members
                 .iter()
-                .all(|it| even.contains(&count(it, true)))
+                .all(|member| even.contains(&count(member, true)))
         );
     }
 }

@@ -34,7 +34,13 @@ const ON_DISK: [(&str, [i32; 4]); 3] = [
 fn active_partitions(bench: &mut Bench) -> Vec<Vec<i32>> {
     let targets = targets(bench).into_iter();
     targets
-        .map(|tasks| tasks.iter().filter(|it| it.2).map(|it| it.1).collect())
+        .map(|tasks| {
+            tasks
+                .iter()
+                .filter(|task| task.2)
+                .map(|task| task.1)
+                .collect()
+        })
         .collect()
 }
 
@@ -48,10 +54,10 @@ fn after_a_restart_each_task_goes_to_the_process_with_the_newest_state() {
     set_topics(bench, &[("orders", 12), ("store", 12)], delayed);
     for (member, own) in ON_DISK {
         // Each process also has outdated state of all other tasks.
-        let offset = |it| (it, if own.contains(&it) { 900 } else { 100 });
+        let offset = |partition| (partition, if own.contains(&partition) { 900 } else { 100 });
         send(bench, reporting(member, (0..12).map(offset)));
     }
-    assert_eq!(active_partitions(bench), ON_DISK.map(|it| it.1));
+    assert_eq!(active_partitions(bench), ON_DISK.map(|entry| entry.1));
     assert_eq!(describe(bench).members[0].task_offsets[1].offset, 900);
 }
 
@@ -59,19 +65,22 @@ fn after_a_restart_each_task_goes_to_the_process_with_the_newest_state() {
 fn instances_that_start_one_after_another_get_their_own_tasks_back() {
     let bench = &mut with_twelve_tasks();
     for (member, own) in ON_DISK {
-        send(bench, reporting(member, own.map(|it| (it, 900))));
+        send(
+            bench,
+            reporting(member, own.map(|partition| (partition, 900))),
+        );
         bench.pass(seconds(1));
     }
-    assert_eq!(active_partitions(bench), ON_DISK.map(|it| it.1));
+    assert_eq!(active_partitions(bench), ON_DISK.map(|entry| entry.1));
     for (member, _) in ON_DISK {
-        assert_eq!(say(bench, beat(member, -1)), "-1");
+        assert_eq!(exchange(bench, beat(member, -1)), "-1");
     }
 }
 
 #[test]
 fn a_task_that_is_reported_twice_is_refused() {
     let twice = reporting("a", [(1, 5), (1, 6)]);
-    assert_eq!(say(&mut start(), twice), "INVALID_REQUEST");
+    assert_eq!(exchange(&mut start(), twice), "INVALID_REQUEST");
 }
 
 #[test]
@@ -90,27 +99,27 @@ fn a_task_changes_between_standby_and_active_without_leaving_its_member() {
     };
     send(bench, join("a"));
     bench.pass(seconds(1));
-    assert_eq!(say(bench, beat("a", 1)), "2 [0_0 0_1]");
+    assert_eq!(exchange(bench, beat("a", 1)), "2 [0_0 0_1]");
     send(bench, join("b"));
     bench.pass(seconds(1));
     assert_eq!(
-        say(bench, owning("a", 2, &tasks([true, true]))),
+        exchange(bench, owning("a", 2, &tasks([true, true]))),
         "2 [0_0 (0_1)]"
     );
     bench.restart_compacted();
-    assert_eq!(say(bench, beat("b", 2)), "3 [(0_0)]");
+    assert_eq!(exchange(bench, beat("b", 2)), "3 [(0_0)]");
     assert_eq!(
-        say(bench, owning("a", 2, &tasks([true, false]))),
+        exchange(bench, owning("a", 2, &tasks([true, false]))),
         "3 [0_0 (0_1)]"
     );
-    assert_eq!(say(bench, beat("b", 3)), "3 [(0_0) 0_1]");
+    assert_eq!(exchange(bench, beat("b", 3)), "3 [(0_0) 0_1]");
 
     send(bench, beat("a", -1));
     bench.pass(seconds(1));
     // The first response is lost.
     for _ in 0..2 {
         assert_eq!(
-            say(bench, owning("b", 3, &tasks([false, true]))),
+            exchange(bench, owning("b", 3, &tasks([false, true]))),
             "4 [0_0 0_1]"
         );
     }

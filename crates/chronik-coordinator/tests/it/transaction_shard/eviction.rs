@@ -36,7 +36,7 @@ impl Coordinator {
 }
 
 #[test]
-fn the_longest_idle_ids_of_the_largest_holder_go_first_also_after_a_failover() {
+fn the_longest_idle_ids_of_the_largest_owner_are_evicted_first_also_after_a_failover() {
     let mut coordinator = Coordinator::new(settings(0));
     let ids = ["a1", "b4", "b3", "b2", "b1"];
     coordinator.init_as("small", &ids[..1]);

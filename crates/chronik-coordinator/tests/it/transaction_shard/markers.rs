@@ -82,7 +82,7 @@ fn a_failed_marker_is_retried_with_bounded_backoff_and_at_once_after_a_metadata_
 }
 
 #[test]
-fn a_silent_node_holds_up_only_its_own_markers() {
+fn an_unresponsive_node_delays_only_its_own_markers() {
     let mut queue = MarkerQueue::default();
     let mut unanswered = 0;
     for sequence in 1..=100 {

@@ -98,7 +98,7 @@ fn check(first_epoch: i16, transcript: Expect) {
 }
 
 #[test]
-fn the_first_protocol_keeps_the_epoch_and_repeats_only_its_own_result() {
+fn transaction_version_1_keeps_the_epoch_and_accepts_only_a_retry_with_the_same_result() {
     check(
         0,
         expect![[r#"
@@ -154,7 +154,7 @@ fn an_imported_id_repeats_only_the_sources_outcome_and_never_ends_a_transaction_
 }
 
 #[test]
-fn the_second_protocol_follows_kafkas_table() {
+fn transaction_version_2_follows_kafkas_end_txn_table() {
     check(
         0,
         expect![[r#"

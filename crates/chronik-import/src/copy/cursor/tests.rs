@@ -61,7 +61,7 @@ fn a_resumed_copy_compares_its_last_batch_and_drops_a_partial_one() {
 }
 
 #[test]
-fn another_history_at_the_source_stops_the_partition_before_anything_changes() {
+fn a_diverged_source_log_stops_the_partition_before_anything_changes() {
     let tail = batch(3, &["a", "b"]);
     let shorter = located((0, 4), (0, 5), Some(&tail)).unwrap_err();
     assert!(shorter.contains("ends at offset 4, and the copy at 5"));

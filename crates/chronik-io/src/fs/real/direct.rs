@@ -150,14 +150,14 @@ fn write_copy(
     (mut offset, mut left): (u64, usize),
     call_bytes: usize,
 ) -> Result<bool, Errno> {
-    let room = left.min(call_bytes);
-    if memory.len() < room + BLOCK_BYTES {
-        *memory = vec![0; room.next_power_of_two() + BLOCK_BYTES];
+    let chunk_len = left.min(call_bytes);
+    if memory.len() < chunk_len + BLOCK_BYTES {
+        *memory = vec![0; chunk_len.next_power_of_two() + BLOCK_BYTES];
     }
     let mut sources = bufs.iter().map(|buf| &buf[..]);
     let mut source: &[u8] = &[];
     while left > 0 {
-        let aligned = aligned(memory, left.min(room));
+        let aligned = aligned(memory, left.min(chunk_len));
         let mut filled = 0;
         while filled < aligned.len() {
             if source.is_empty() {

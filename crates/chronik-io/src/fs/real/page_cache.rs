@@ -28,10 +28,10 @@ pub(super) fn is_resident(fd: &OwnedFd, offset: u64, len: usize) -> bool {
     }
     let mut pages = vec![0_u8; len.div_ceil(page)];
     // SAFETY: `pages` has a byte for every page of the mapping.
-    let told = unsafe { libc::mincore(mapped, len, pages.as_mut_ptr()) } == 0;
+    let succeeded = unsafe { libc::mincore(mapped, len, pages.as_mut_ptr()) } == 0;
     // SAFETY: this unmaps exactly the mapping created above, to which no other code refers.
     unsafe { libc::munmap(mapped, len) };
-    told && pages.iter().all(|page| page & 1 == 1)
+    succeeded && pages.iter().all(|page| page & 1 == 1)
 }
 
 /// Reads with `O_DIRECT`. Returns `None` if the filesystem does not support the flag, if there is no `/proc`, if the

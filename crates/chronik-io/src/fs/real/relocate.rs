@@ -27,7 +27,7 @@ pub(super) fn relocate(
     name: &str,
 ) -> io::Result<bool> {
     let (new, old) = (dir.with_extension(NEW), dir.with_extension(OLD));
-    if is_there(&old) && !is_there(dir) {
+    if entry_exists(&old) && !entry_exists(dir) {
         rename(&old, dir)?;
     }
     if dir.is_symlink() && !dir.is_dir() {
@@ -38,7 +38,7 @@ pub(super) fn relocate(
         );
         return Err(io::Error::new(io::ErrorKind::NotFound, text));
     }
-    let is_linked = linked(dir, name).is_some();
+    let is_linked = link_target(dir, name).is_some();
     if is_linked {
         claim(dir)?;
     }
@@ -66,7 +66,7 @@ pub(super) fn relocate(
     if let Some(problem) = problem {
         return Err(io::Error::other(problem));
     }
-    let has_files = is_there(dir);
+    let has_files = entry_exists(dir);
     disk.create_dir_all(dir)?;
     if target != new {
         std::os::unix::fs::symlink(&target, &new)?;
@@ -96,7 +96,7 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// The target of `path`, if it is a link that this module created.
-fn linked(path: &Path, name: &str) -> Option<PathBuf> {
+fn link_target(path: &Path, name: &str) -> Option<PathBuf> {
     let target = fs::read_link(path).ok();
     target.filter(|target| target.is_absolute() && target.ends_with(name))
 }
@@ -121,7 +121,7 @@ fn claim(link: &Path) -> io::Result<()> {
 }
 
 /// Whether the path exists, even as a dangling link.
-fn is_there(path: &Path) -> bool {
+fn entry_exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
@@ -143,10 +143,10 @@ fn sync_parent(path: &Path) -> io::Result<()> {
 
 /// Removes a directory, or a link together with the directory that was made for it.
 fn remove(path: &Path, name: &str) -> io::Result<()> {
-    if let Some(target) = linked(path, name).filter(|target| target.exists()) {
+    if let Some(target) = link_target(path, name).filter(|target| target.exists()) {
         fs::remove_dir_all(target)?;
     }
-    match is_there(path) {
+    match entry_exists(path) {
         // `remove_dir_all` does not follow a symbolic link.
         true => fs::remove_dir_all(path),
         false => Ok(()),
@@ -182,7 +182,7 @@ mod tests {
                 relocate(&RealDisk::new(), &dir, parent, "n").unwrap();
                 assert_eq!(fs::read_to_string(dir.join("f")).unwrap(), "whole");
                 assert_eq!(dir.is_symlink(), is_wanted, "after {steps} steps");
-                assert!(!is_there(&new) && !is_there(&old));
+                assert!(!entry_exists(&new) && !entry_exists(&old));
             }
         }
     }
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_of_the_operator_stays_and_a_missing_volume_is_named() {
+    fn an_operators_own_link_is_kept_and_a_missing_volume_is_reported() {
         let root = tempfile::tempdir().unwrap();
         let (dir, theirs) = (root.path().join("d"), root.path().join("theirs"));
         symlink(&theirs, &dir).unwrap();

@@ -270,8 +270,8 @@ fn sectors(offset: u64, data: &[u8]) -> impl Iterator<Item = (u64, u64, &[u8])> 
             return None;
         }
         let sector = at / SECTOR;
-        let room = index((sector + 1) * SECTOR - at);
-        let (part, left) = rest.split_at(room.min(rest.len()));
+        let left_in_sector = index((sector + 1) * SECTOR - at);
+        let (part, left) = rest.split_at(left_in_sector.min(rest.len()));
         let start = at;
         at += part.len() as u64;
         rest = left;

@@ -107,7 +107,7 @@ impl Faults {
     }
 
     /// Returns the fault of this kind that affects an operation at `path` now, if there is one.
-    pub(super) fn strike(&mut self, fault: Fault, path: &Path) -> Option<FaultId> {
+    pub(super) fn trigger(&mut self, fault: Fault, path: &Path) -> Option<FaultId> {
         self.find(path, |active| active.fault == fault)
             .map(|active| active.id)
     }

@@ -84,7 +84,7 @@ impl File for SimFile {
         let State { tree, faults, .. } = &mut *state;
         let inode = tree.inode(self.inode);
         inode.counters.reads += 1;
-        if faults.strike(Fault::ReadError, &inode.path).is_some()
+        if faults.trigger(Fault::ReadError, &inode.path).is_some()
             || inode.content().is_unreadable(offset)
         {
             return Err(Errno::IO.into());
@@ -144,9 +144,9 @@ impl File for SimFile {
         }
         let mut state = self.live_writable(Errno::BADF)?;
         check_len(len)?;
-        let room = state.room();
+        let free_bytes = state.free_bytes();
         let content = state.tree.inode(self.inode).content();
-        if len.saturating_sub(content.allocated()) > room {
+        if len.saturating_sub(content.allocated()) > free_bytes {
             return Err(Errno::NOSPC.into());
         }
         content.allocate(len);

@@ -15,7 +15,7 @@ use chronik_io::fs::Disk;
 use chronik_types::Offset;
 
 use super::key_map::SHARDS;
-use super::source::{CleanError, Met, Source, Walk};
+use super::source::{CleanError, ScannedBatch, Source, Walk};
 use super::superseded::Superseded;
 use super::transactions::Aborted;
 use crate::codec_pool::CodecPool;
@@ -74,16 +74,19 @@ impl Build {
     /// Scans about one chunk of batches.
     pub(super) fn step(&mut self) -> Result<Step, CleanError> {
         let batches = self.walk.next()?;
-        if batches.is_empty() || !batches.iter().all(|met| self.take(met)) {
-            return Ok(self.next_reading());
+        if batches.is_empty() || !batches.iter().all(|scanned| self.take(scanned)) {
+            return Ok(self.next_scan());
         }
         Ok(Step::More(
-            batches.iter().map(|met| met.batch.len() as u64).sum(),
+            batches
+                .iter()
+                .map(|scanned| scanned.batch.len() as u64)
+                .sum(),
         ))
     }
 
     /// Processes one batch. Returns false if the scan ends before this batch.
-    fn take(&mut self, Met { header, batch, .. }: &Met) -> bool {
+    fn take(&mut self, ScannedBatch { header, batch, .. }: &ScannedBatch) -> bool {
         let first = self.superseded.number(header);
         let has_keys = !header.is_control() && !self.input.aborted.contains(header);
         if !first.is_dirty {
@@ -97,7 +100,7 @@ impl Build {
             return false;
         }
         if let Some(reached) = self.reached
-            && !self.make_room(first.number)
+            && !self.shrink_key_map(first.number)
         {
             self.upto = reached;
             return false;
@@ -112,7 +115,7 @@ impl Build {
 
     /// Drops shards until the key map is within its limit, which one batch may exceed. Returns false if the run must
     /// end here.
-    fn make_room(&mut self, records: usize) -> bool {
+    fn shrink_key_map(&mut self, records: usize) -> bool {
         let (keys, bytes_max) = (&mut self.superseded.keys, self.input.bytes_max);
         // Only the first round has to keep several shards. Later rounds may have somewhat more keys, and should still
         // get as far as the first.
@@ -129,7 +132,7 @@ impl Build {
         keys.bytes() <= bytes_max && records < bytes_max.saturating_mul(2).min(i32::MAX as usize)
     }
 
-    fn next_reading(&mut self) -> Step {
+    fn next_scan(&mut self) -> Step {
         self.superseded.rewind();
         self.reached = None;
         let shards = self.superseded.keys.shards();

@@ -40,7 +40,7 @@ pub(super) enum Verdict {
 
 /// How many records a pass has read and dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Counted {
+pub(super) struct RecordCounts {
     pub(super) records: u64,
     pub(super) dropped: u64,
     /// Whether any batch was rewritten or dropped.
@@ -67,29 +67,33 @@ pub(super) struct Filter {
     pub(super) kept: Option<KeptTombstones>,
     pub(super) kept_markers: KeptMarkers,
     pub(super) observed: Observed,
-    pub(super) counted: Counted,
+    pub(super) counted: RecordCounts,
 }
 
 impl Filter {
     /// Decides whether to keep, rewrite or drop the next batch.
-    pub(super) fn judge(&mut self, header: &Header, batch: &Bytes) -> Result<Verdict, BatchError> {
+    pub(super) fn evaluate(
+        &mut self,
+        header: &Header,
+        batch: &Bytes,
+    ) -> Result<Verdict, BatchError> {
         let first = self.superseded.number(header);
         let verdict = if header.is_control() {
-            self.judge_marker(header, batch)?
+            self.evaluate_marker(header, batch)?
         } else {
-            self.judge_data(header, batch, first)?
+            self.evaluate_data(header, batch, first)?
         };
         self.counted.changed |= verdict != Verdict::Keep;
         Ok(verdict)
     }
 
-    fn judge_marker(&mut self, header: &Header, batch: &Bytes) -> Result<Verdict, BatchError> {
+    fn evaluate_marker(&mut self, header: &Header, batch: &Bytes) -> Result<Verdict, BatchError> {
         self.counted.records += 1;
         if !self.observed.marker(header) || header.base_offset >= self.upto {
             return Ok(Verdict::Keep);
         }
         if header.count == 0 {
-            return self.emptied(header, batch);
+            return self.evaluate_empty(header, batch);
         }
         let (horizon, verdict) = match (delete_horizon(header), self.removable.markers_below) {
             (None, None) => return Ok(Verdict::Keep),
@@ -100,7 +104,7 @@ impl Filter {
             }
             (Some(horizon), Some(below)) if horizon <= self.now && header.base_offset < below => {
                 self.counted.dropped += 1;
-                return self.emptied(header, batch);
+                return self.evaluate_empty(header, batch);
             }
             (Some(horizon), _) => (horizon, Verdict::Keep),
         };
@@ -109,7 +113,7 @@ impl Filter {
         Ok(verdict)
     }
 
-    fn judge_data(
+    fn evaluate_data(
         &mut self,
         header: &Header,
         batch: &Bytes,
@@ -121,14 +125,14 @@ impl Filter {
             self.observed.data(header);
             if self.aborted.contains(header) {
                 self.counted.dropped += count;
-                return self.emptied(header, batch);
+                return self.evaluate_empty(header, batch);
             }
         }
         if header.base_offset >= self.upto {
             return Ok(Verdict::Keep);
         }
         if header.count == 0 {
-            return self.emptied(header, batch);
+            return self.evaluate_empty(header, batch);
         }
         let horizon = delete_horizon(header);
         let read = self.codecs.run_blocking(read_demand(batch), |limits| {
@@ -151,7 +155,7 @@ impl Filter {
         let gone = dropped.len() as u64;
         self.counted.dropped += gone;
         if gone == count {
-            return self.emptied(header, batch);
+            return self.evaluate_empty(header, batch);
         }
         self.note_kept(tombstone, horizon);
         let new_horizon = (tombstone.is_some() && horizon.is_none()).then(|| self.new_horizon());
@@ -211,7 +215,7 @@ impl Filter {
     }
 
     /// Decides whether a batch with no records left is dropped or kept as an empty batch.
-    fn emptied(&self, header: &Header, batch: &Bytes) -> Result<Verdict, BatchError> {
+    fn evaluate_empty(&self, header: &Header, batch: &Bytes) -> Result<Verdict, BatchError> {
         let is_last_of_producer =
             header
                 .producer

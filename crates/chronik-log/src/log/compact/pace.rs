@@ -15,7 +15,7 @@ use crate::shared::backoff::Backoff;
 pub(crate) struct Pace {
     shared: Arc<Shared>,
     /// Signals that the configured rate may have changed.
-    upkeep: watch::Receiver<MaintenanceOptions>,
+    options: watch::Receiver<MaintenanceOptions>,
     stopped: watch::Receiver<bool>,
     backoff: Backoff,
 }
@@ -24,7 +24,7 @@ impl Pace {
     pub(crate) fn new(shared: &Arc<Shared>, stopped: watch::Receiver<bool>) -> Self {
         Self {
             shared: Arc::clone(shared),
-            upkeep: shared.maintenance_changes(),
+            options: shared.maintenance_changes(),
             backoff: Backoff::new(shared),
             stopped,
         }
@@ -35,7 +35,7 @@ impl Pace {
     pub(crate) async fn spend(&mut self, read: u64, written: u64) -> Result<(), CleanError> {
         let Self {
             shared,
-            upkeep,
+            options,
             stopped,
             ..
         } = self;
@@ -53,7 +53,7 @@ impl Pace {
                 tokio::select! {
                     () = clock.sleep_until(due) => {}
                     // A change of the settings cancels the delay that was computed at the old rate.
-                    _ = upkeep.changed() => {}
+                    _ = options.changed() => {}
                 }
             }
             shared.journal.queue.wait_for_journal_space().await;

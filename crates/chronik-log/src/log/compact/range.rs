@@ -15,7 +15,7 @@ const LOG_BYTES_MAX: u64 = (u32::MAX >> 1) as u64;
 
 /// The metadata of a closed segment that compaction needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Facts {
+pub(super) struct ClosedSegment {
     pub(super) base: Offset,
     /// Where the next segment begins.
     pub(super) next: Offset,
@@ -86,7 +86,11 @@ pub(super) enum Decision {
 
 /// Measures the closed segments up to the first that may not be cleaned yet, or all of them with
 /// `held_back_too`.
-pub(super) fn measure(segments: &[Facts], limits: &Limits, held_back_too: bool) -> Dirtiness {
+pub(super) fn measure(
+    segments: &[ClosedSegment],
+    limits: &Limits,
+    held_back_too: bool,
+) -> Dirtiness {
     let mut found = Dirtiness {
         first: limits.cleaned,
         end: limits.cleaned,
@@ -112,13 +116,13 @@ pub(super) fn measure(segments: &[Facts], limits: &Limits, held_back_too: bool) 
 }
 
 /// Estimates the bytes of a segment below `offset` from their share of its offsets, rounded down.
-fn bytes_below(segment: &Facts, offset: Offset) -> u64 {
+fn bytes_below(segment: &ClosedSegment, offset: Offset) -> u64 {
     let offsets = |end: Offset| u128::try_from(end.get() - segment.base.get()).unwrap_or(0);
     let bytes = u128::from(segment.bytes) * offsets(offset) / offsets(segment.next).max(1);
     u64::try_from(bytes).unwrap_or(0)
 }
 
-fn is_young(segment: &Facts, limits: &Limits) -> bool {
+fn is_young(segment: &ClosedSegment, limits: &Limits) -> bool {
     let age = |time: i64| limits.now.saturating_sub(time);
     limits.lag_ms_min > 0
         && segment.newest.is_some_and(|newest| {
@@ -127,7 +131,7 @@ fn is_young(segment: &Facts, limits: &Limits) -> bool {
 }
 
 /// Whether a log is to be compacted now.
-pub(super) fn decide(segments: &[Facts], limits: &Limits) -> Decision {
+pub(super) fn decide(segments: &[ClosedSegment], limits: &Limits) -> Decision {
     let found = measure(segments, limits, false);
     if found.dirty_bytes > 0
         && (found.millionths() > limits.dirty_millionths_min || is_overdue(segments, limits))
@@ -145,7 +149,7 @@ pub(super) fn decide(segments: &[Facts], limits: &Limits) -> Decision {
     }
 }
 
-fn is_overdue(segments: &[Facts], limits: &Limits) -> bool {
+fn is_overdue(segments: &[ClosedSegment], limits: &Limits) -> bool {
     let dirty = segments.iter().filter(|s| s.next > limits.cleaned);
     let oldest = dirty.map(|segment| segment.oldest).min();
     limits.lag_ms_max.zip(oldest).is_some_and(|(lag, oldest)| {
@@ -155,8 +159,12 @@ fn is_overdue(segments: &[Facts], limits: &Limits) -> bool {
 
 /// Splits the segments that begin below `upto` into groups. Each group is rewritten as one segment, so it must stay
 /// within a segment's limits.
-pub(super) fn groups(segments: &[Facts], upto: Offset, limits: &Limits) -> Vec<Vec<Facts>> {
-    let mut groups: Vec<Vec<Facts>> = Vec::new();
+pub(super) fn groups(
+    segments: &[ClosedSegment],
+    upto: Offset,
+    limits: &Limits,
+) -> Vec<Vec<ClosedSegment>> {
+    let mut groups: Vec<Vec<ClosedSegment>> = Vec::new();
     let (mut bytes, mut index_bytes) = (0, 0);
     for segment in segments.iter().take_while(|segment| segment.base < upto) {
         let joins = groups
@@ -167,8 +175,8 @@ pub(super) fn groups(segments: &[Facts], upto: Offset, limits: &Limits) -> Vec<V
                     && index_bytes + segment.index_bytes <= limits.index_bytes_max
                     && i32::try_from(segment.next.get() - first.base.get()).is_ok()
             });
-        let room = |group: &&mut Vec<Facts>| group.len() < GROUP_SEGMENTS_MAX;
-        match groups.last_mut().filter(room) {
+        let has_capacity = |group: &&mut Vec<ClosedSegment>| group.len() < GROUP_SEGMENTS_MAX;
+        match groups.last_mut().filter(has_capacity) {
             Some(group) if joins => group.push(*segment),
             _ => {
                 groups.push(vec![*segment]);
@@ -188,9 +196,9 @@ mod tests {
     const HOUR: i64 = 3_600_000;
 
     /// Segments of 100 offsets and 1000 bytes, an hour apart, the last an hour old.
-    fn segments(count: i64) -> Vec<Facts> {
+    fn segments(count: i64) -> Vec<ClosedSegment> {
         (0..count)
-            .map(|n| Facts {
+            .map(|n| ClosedSegment {
                 base: Offset::new(n * 100),
                 next: Offset::new((n + 1) * 100),
                 bytes: 1000,
@@ -255,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_range_ends_at_the_high_watermark_the_recovery_point_and_the_young() {
+    fn the_range_ends_at_the_high_watermark_the_recovery_point_or_the_min_compaction_lag() {
         let mut all = segments(4);
         let stable = Limits {
             stable: Offset::new(399),

@@ -20,11 +20,11 @@ use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::Offset;
 use chronik_variants::BrokenVariant;
 
-use super::range::{Dirtiness, Facts, Limits};
+use super::range::{ClosedSegment, Dirtiness, Limits};
 use super::source::CleanError;
 use crate::batch::checksum;
 use crate::error::{FileError, LogError};
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 use crate::log::{Gate, OWNER_FILE, PartitionLog, State};
 
 const FILE: &str = "removal-offset";
@@ -149,7 +149,7 @@ impl PartitionLog {
             state.check_change()?;
             self.make_dir(&mut state)?;
             let kept = state.cleaning.removal.current.kept;
-            let owner = open_if_there(disk, &self.dir.join(OWNER_FILE), OpenMode::ReadWrite)?;
+            let owner = open_if_exists(disk, &self.dir.join(OWNER_FILE), OpenMode::ReadWrite)?;
             (Record { offset, kept }, owner)
         };
         // The owner file is synced first, because recovery ignores a directory that does not name its topic.
@@ -217,7 +217,7 @@ impl PartitionLog {
     /// Reads the file during recovery, once the cleaner offset is known.
     pub(super) fn load_removal(&self, state: &mut State) -> Result<(), FileError> {
         let path = self.dir.join(FILE);
-        let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
+        let Some(file) = open_if_exists(&*self.shared.env.disk, &path, OpenMode::Read)? else {
             return Ok(());
         };
         let bytes = read_up_to(&*file, 0, 128).map_err(|e| FileError::new("read", &path, e))?;
@@ -255,7 +255,7 @@ impl State {
     pub(super) fn tombstone_expiry(
         &self,
         standing: ReplicaStanding,
-        segments: &[Facts],
+        segments: &[ClosedSegment],
         limits: &Limits,
         dirty: &Dirtiness,
     ) -> Expiry {

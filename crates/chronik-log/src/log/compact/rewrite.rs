@@ -17,7 +17,7 @@ use crate::log::segment::Segment;
 const LOG_BYTES_MAX: u64 = (u32::MAX >> 1) as u64;
 
 /// An open file and its path.
-type Named = (PathBuf, Arc<dyn File>);
+type NamedFile = (PathBuf, Arc<dyn File>);
 
 /// The rewrite of one group of segments into a new segment.
 #[derive(Debug)]
@@ -32,24 +32,24 @@ pub(super) struct Rewrite {
 impl Rewrite {
     /// Rewrites about one chunk. Returns the bytes read and written, or `None` at the end.
     pub(super) fn step(&mut self, filter: &mut Filter) -> Result<Option<(u64, u64)>, CleanError> {
-        let met = self.walk.next()?;
-        if met.is_empty() {
+        let scanned = self.walk.next()?;
+        if scanned.is_empty() {
             self.cleaned.finish(&self.shared)?;
             return Ok(None);
         }
         let (mut out, mut read) = (BytesMut::new(), 0);
-        for met in met {
-            read += met.batch.len() as u64;
-            let verdict = filter.judge(&met.header, &met.batch);
-            let source = &self.walk.sources[met.source];
-            match verdict.map_err(|error| source.malformed(met.position, &error))? {
-                Verdict::Keep => out.extend_from_slice(&met.batch),
+        for scanned in scanned {
+            read += scanned.batch.len() as u64;
+            let verdict = filter.evaluate(&scanned.header, &scanned.batch);
+            let source = &self.walk.sources[scanned.source];
+            match verdict.map_err(|error| source.malformed(scanned.position, &error))? {
+                Verdict::Keep => out.extend_from_slice(&scanned.batch),
                 Verdict::Replace(batch) => out.extend_from_slice(&batch),
                 Verdict::Drop => {}
             }
             if self.cleaned.size + out.len() as u64 > LOG_BYTES_MAX {
                 return Err(source.corrupt(
-                    met.position,
+                    scanned.position,
                     "the compacted segment would exceed the maximum segment size",
                 ));
             }
@@ -80,7 +80,7 @@ impl Rewrite {
     }
 
     /// Returns the files to sync, and creates any that are still empty.
-    pub(super) fn files(&mut self) -> Result<Vec<Named>, FileError> {
+    pub(super) fn files(&mut self) -> Result<Vec<NamedFile>, FileError> {
         let disk = &*self.shared.env.disk;
         let path = &self.cleaned.path;
         let indexes = [

@@ -11,7 +11,7 @@ use chronik_types::Offset;
 
 use crate::batch::{Header, headers};
 use crate::error::{FileError, LogError};
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 
 /// Bytes read at a time; a larger batch is read whole.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
@@ -97,7 +97,7 @@ impl Source {
     }
 
     fn open(&self, disk: &dyn Disk) -> Result<Arc<dyn File>, CleanError> {
-        let file = open_if_there(disk, &self.path, OpenMode::Read)?;
+        let file = open_if_exists(disk, &self.path, OpenMode::Read)?;
         file.ok_or(CleanError::Changed)
     }
 
@@ -134,7 +134,7 @@ pub(super) struct Walk {
 }
 
 /// A batch, with its file position and the index of its segment among the sources.
-pub(super) struct Met {
+pub(super) struct ScannedBatch {
     pub(super) source: usize,
     pub(super) position: u64,
     pub(super) header: Header,
@@ -154,7 +154,7 @@ impl Walk {
     }
 
     /// Returns the next batches, all from one segment. The result is empty at the end.
-    pub(super) fn next(&mut self) -> Result<Vec<Met>, CleanError> {
+    pub(super) fn next(&mut self) -> Result<Vec<ScannedBatch>, CleanError> {
         while let Some(source) = self.sources.get(self.at) {
             if self.position >= source.size {
                 if let Some(end) = source.required_end.filter(|end| self.end < *end) {
@@ -178,7 +178,7 @@ impl Walk {
                 file.will_need(next, (source.size - next).min(CHUNK_BYTES as u64));
             }
             self.file = Some(file);
-            let mut met = Vec::new();
+            let mut scanned = Vec::new();
             for (at, header) in headers(&bytes) {
                 let position = self.position + at as u64;
                 let batch = bytes.slice(at..at + header.size);
@@ -193,7 +193,7 @@ impl Walk {
                     return Err(source.corrupt(position, reason));
                 }
                 self.end = header.next_offset();
-                met.push(Met {
+                scanned.push(ScannedBatch {
                     source: self.at,
                     position,
                     header,
@@ -201,7 +201,7 @@ impl Walk {
                 });
             }
             self.position += bytes.len() as u64;
-            return Ok(met);
+            return Ok(scanned);
         }
         Ok(Vec::new())
     }

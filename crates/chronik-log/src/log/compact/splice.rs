@@ -9,7 +9,7 @@ use bytes::Bytes;
 use chronik_io::fs::read_up_to;
 use chronik_io::task::blocking;
 
-use super::range::Facts;
+use super::range::ClosedSegment;
 use super::rewrite::Rewrite;
 use super::source::{CHUNK_BYTES, Walk};
 use super::swap::AbortedRecords;
@@ -29,7 +29,7 @@ impl PartitionLog {
     ) -> Result<(), LogError> {
         let _alone = self.shared.cleaner.exclusive.lock().await;
         let (facts, source, mut rewrite) = self.plan_splice(damage)?;
-        self.check_room()?;
+        self.check_free_space()?;
         self.remove_cleaned(facts.base)?;
         let mut replacement = intact.batches.to_vec();
         if intact.next_offset < damage.offsets.end {
@@ -71,7 +71,7 @@ impl PartitionLog {
     fn plan_splice(
         self: &Arc<Self>,
         damage: &Damage,
-    ) -> Result<(Facts, Verifier, Rewrite), LogError> {
+    ) -> Result<(ClosedSegment, Verifier, Rewrite), LogError> {
         let mut state = self.lock();
         state.check_writable(damage)?;
         if self.shared.is_closing.load(Ordering::Relaxed) {

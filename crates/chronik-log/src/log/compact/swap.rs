@@ -20,9 +20,9 @@ use chronik_io::ExitCode;
 use chronik_io::fs::{DirEntry, Disk, OpenMode};
 use chronik_types::Offset;
 
-use super::range::Facts;
+use super::range::ClosedSegment;
 use super::source::CleanError;
-use crate::error::{FileError, is_immutable, unless_refused};
+use crate::error::{FileError, is_immutable, tolerate_failed_deletion};
 use crate::log::segment::{Segment, file_name};
 use crate::log::{Gate, PartitionLog, Shared, State, is_partition_dir};
 
@@ -54,7 +54,7 @@ impl PartitionLog {
     /// group was read.
     pub(super) async fn swap(
         self: &Arc<Self>,
-        group: &[Facts],
+        group: &[ClosedSegment],
         mut cleaned: Segment,
         aborted: AbortedRecords,
     ) -> Result<(), CleanError> {
@@ -78,14 +78,14 @@ impl PartitionLog {
         }
         let swap = self.dir.join(swap_name(first.base, last.next));
         if let Err(e) = self.shared.env.disk.rename(&cleaned.path, &swap) {
-            self.swapped()?;
+            self.end_swap()?;
             self.discard(cleaned);
             return Err(FileError::new("rename", &swap, e).into());
         }
         cleaned.path = swap;
-        let done = self.carry_out(group, cleaned, aborted).await;
+        let done = self.complete_swap(group, cleaned, aborted).await;
         match done {
-            Ok(()) => Ok(self.swapped()?),
+            Ok(()) => Ok(self.end_swap()?),
             Err(_) if self.is_deleted() => Err(CleanError::Changed),
             // The swap is past its commit point, so the node exits and the next start completes it.
             Err(error) => {
@@ -100,7 +100,7 @@ impl PartitionLog {
 
     /// Fails if a file of the group is immutable. This is checked first, because a swap cannot be abandoned after its
     /// commit point.
-    fn check_removable(&self, group: &[Facts]) -> Result<(), FileError> {
+    fn check_removable(&self, group: &[ClosedSegment]) -> Result<(), FileError> {
         for old in group {
             for suffix in [".log", ".index", ".timeindex", ".txnindex"] {
                 let path = self.dir.join(file_name(old.base, suffix));
@@ -114,9 +114,9 @@ impl PartitionLog {
         Ok(())
     }
 
-    async fn carry_out(
+    async fn complete_swap(
         &self,
-        group: &[Facts],
+        group: &[ClosedSegment],
         cleaned: Segment,
         aborted: AbortedRecords,
     ) -> Result<(), FileError> {
@@ -124,7 +124,7 @@ impl PartitionLog {
         self.sync_names().await?;
         self.supersede(group, cleaned, aborted)?;
         self.sync_names().await?;
-        self.give_name(base)?;
+        self.rename_swap_file(base)?;
         self.sync_names().await
     }
 
@@ -136,13 +136,13 @@ impl PartitionLog {
     /// Replaces the group in memory and removes its files. From here on, readers find the new segment.
     fn supersede(
         &self,
-        group: &[Facts],
+        group: &[ClosedSegment],
         mut cleaned: Segment,
         aborted: AbortedRecords,
     ) -> Result<(), FileError> {
         let mut state = self.lock();
         // If the log was deleted, a directory of this name may already belong to another topic.
-        self.check_there(&state)?;
+        self.check_not_deleted(&state)?;
         let at = state
             .group_at(group)
             .expect("no segment is removed during a swap");
@@ -150,11 +150,11 @@ impl PartitionLog {
         for old in group {
             self.delete_file_later(&file_name(old.base, ".log"))?;
             if aborted == AbortedRecords::Removed {
-                self.remove_if_there(&file_name(old.base, ".txnindex"))?;
+                self.remove_if_exists(&file_name(old.base, ".txnindex"))?;
             }
             if old.base != cleaned.base {
-                self.remove_if_there(&file_name(old.base, ".index"))?;
-                self.remove_if_there(&file_name(old.base, ".timeindex"))?;
+                self.remove_if_exists(&file_name(old.base, ".index"))?;
+                self.remove_if_exists(&file_name(old.base, ".timeindex"))?;
             }
         }
         let name = |suffix| self.dir.join(file_name(cleaned.base, suffix));
@@ -179,9 +179,9 @@ impl PartitionLog {
     }
 
     /// Renames the swap file to the new segment's final name.
-    fn give_name(&self, base: Offset) -> Result<(), FileError> {
+    fn rename_swap_file(&self, base: Offset) -> Result<(), FileError> {
         let mut state = self.lock();
-        self.check_there(&state)?;
+        self.check_not_deleted(&state)?;
         let segment = state
             .segments
             .iter_mut()
@@ -195,7 +195,7 @@ impl PartitionLog {
     }
 
     /// Ends the swap, which allows segments to be deleted again, and deletes those that became due meanwhile.
-    fn swapped(&self) -> Result<(), FileError> {
+    fn end_swap(&self) -> Result<(), FileError> {
         let mut state = self.lock();
         state.changes.swapping = false;
         if state.gate == Gate::Deleted {
@@ -205,7 +205,7 @@ impl PartitionLog {
         self.apply_log_start(&mut state, start)
     }
 
-    fn check_there(&self, state: &State) -> Result<(), FileError> {
+    fn check_not_deleted(&self, state: &State) -> Result<(), FileError> {
         if state.gate != Gate::Deleted {
             return Ok(());
         }
@@ -217,7 +217,7 @@ impl PartitionLog {
 impl State {
     /// The index of a group's first segment. Returns `None` if the group has changed since it was read, or may not be
     /// replaced now.
-    pub(super) fn group_at(&self, group: &[Facts]) -> Option<usize> {
+    pub(super) fn group_at(&self, group: &[ClosedSegment]) -> Option<usize> {
         let first = group.first()?.base;
         let at = self.segments.iter().position(|s| s.base == first)?;
         let same = group.iter().enumerate().all(|(n, facts)| {
@@ -259,7 +259,7 @@ pub(crate) async fn finish_swaps(shared: &Shared) -> Result<(), FileError> {
             .iter()
             .filter(|entry| entry.name.ends_with(".cleaned"))
         {
-            unless_refused(remove(disk, &dir.join(&entry.name)))?;
+            tolerate_failed_deletion(remove(disk, &dir.join(&entry.name)))?;
         }
     }
     Ok(())

@@ -139,7 +139,7 @@ impl LostMarkers {
             let mut between = self.ranges.iter().filter(|range| {
                 open.last < range.start && next.is_none_or(|next| range.end <= next)
             });
-            let has_room = |range: &&Range<Offset>| {
+            let has_free_offset = |range: &&Range<Offset>| {
                 fits(markers.get(&range.start).map_or(0, Vec::len) + 1, range)
             };
             let (range, result) = match own {
@@ -147,9 +147,12 @@ impl LostMarkers {
                     between.find(|range| range.contains(&marker)),
                     TransactionResult::Abort,
                 ),
-                Outcome::Committed => (between.find(has_room), TransactionResult::Commit),
+                Outcome::Committed => (between.find(has_free_offset), TransactionResult::Commit),
                 Outcome::Open | Outcome::Unknown => (
-                    between.clone().find(has_room).or_else(|| between.next()),
+                    between
+                        .clone()
+                        .find(has_free_offset)
+                        .or_else(|| between.next()),
                     TransactionResult::Abort,
                 ),
             };

@@ -29,7 +29,7 @@ impl PartitionLog {
         if !is_at_end || !state.knows_its_gaps() || intact.batches.is_empty() {
             return Ok(None);
         }
-        self.check_room()?;
+        self.check_free_space()?;
         state.changes.rewrites += 1;
         self.list_dirty(state);
         let segment = &mut state.segments[at];

@@ -60,11 +60,11 @@ impl CorruptRange {
         if self.offsets.start < end {
             self.markers
                 .retain(|lost| lost.abort_offset.is_none_or(|offset| offset < end));
-            let room = self
+            let markers_end = self
                 .offsets
                 .start
                 .plus(i64::try_from(self.markers.len()).unwrap_or(0));
-            self.offsets.end = end.max(room).min(self.offsets.end);
+            self.offsets.end = end.max(markers_end).min(self.offsets.end);
         }
     }
 
@@ -288,7 +288,7 @@ impl PartitionLog {
         if verifier.generations != damage.generations {
             return Err(LogError::Busy);
         }
-        self.check_room()?;
+        self.check_free_space()?;
         let path = self.dir.join(format!(
             "{:020}-{}.damaged",
             offsets.start.get(),

@@ -56,9 +56,9 @@ impl PartitionLog {
             may_wait: true,
             omits_empty_batches: false,
         };
-        let place = self.find(from, wanted.upto).ok()??;
-        let (base, generations) = (place.base, place.generations);
-        let (_, position) = self.read_segment(place, from, wanted).ok()??;
+        let segment = self.find(from, wanted.upto).ok()??;
+        let (base, generations) = (segment.base, segment.generations);
+        let (_, position) = self.read_segment(segment, from, wanted).ok()??;
         Some(ReadCursor {
             mark: Some(Mark {
                 next: from,
@@ -72,12 +72,12 @@ impl PartitionLog {
 
     /// Starts kernel read-ahead of the bytes after a read that has ended at `from`. May wait for the disk.
     pub fn read_ahead(&self, from: Offset, bytes: usize) {
-        if let Ok(Some(place)) = self.find(from, Offset::new(i64::MAX))
-            && let Start::At(position) = place.start
+        if let Ok(Some(segment)) = self.find(from, Offset::new(i64::MAX))
+            && let Start::At(position) = segment.start
         {
-            place.file.will_need(
+            segment.file.will_need(
                 position,
-                place.size.saturating_sub(position).min(bytes as u64),
+                segment.size.saturating_sub(position).min(bytes as u64),
             );
         }
     }
@@ -85,14 +85,14 @@ impl PartitionLog {
     /// Whether a read of this size may have to wait for the device.
     #[must_use]
     pub fn needs_device(&self, from: Offset, bytes_max: usize) -> bool {
-        let Ok(Some(place)) = self.find(from, Offset::new(i64::MAX)) else {
+        let Ok(Some(segment)) = self.find(from, Offset::new(i64::MAX)) else {
             return false;
         };
-        let (Start::At(position) | Start::Behind(position)) = place.start else {
+        let (Start::At(position) | Start::Behind(position)) = segment.start else {
             return true;
         };
-        let left = usize::try_from(place.size.saturating_sub(position)).unwrap_or(usize::MAX);
-        !place.file.is_resident(position, left.min(bytes_max))
+        let left = usize::try_from(segment.size.saturating_sub(position)).unwrap_or(usize::MAX);
+        !segment.file.is_resident(position, left.min(bytes_max))
     }
 }
 

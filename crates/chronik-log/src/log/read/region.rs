@@ -26,7 +26,7 @@ pub(super) const REGION_BYTES_MIN: usize = 64 << 10;
 /// A region never ends less than this far after a recovery point. Recovery protects the pages that sockets of the
 /// previous process may still refer to, at the cost of a write to the device. The minimum spares it that cost for
 /// thousands of logs with only a short tail.
-pub(in crate::log) const LENT_TAIL_BYTES_MIN: u64 = 256 << 10;
+pub(in crate::log) const REGION_TAIL_BYTES_MIN: u64 = 256 << 10;
 /// After a batch smaller than this, several headers are read at once.
 const SMALL_BATCH_BYTES: usize = 4 << 10;
 /// The bytes read at once after a small batch, few enough to stay in the processor's cache.
@@ -129,13 +129,13 @@ impl PartitionLog {
         bytes_max: usize,
         upto: Offset,
     ) -> Option<FileRegion> {
-        let place = self.find(from, upto).ok()??;
-        let (position, len, next) = place.measure(from, bytes_max, upto)?;
+        let segment = self.find(from, upto).ok()??;
+        let (position, len, next) = segment.measure(from, bytes_max, upto)?;
         let end = position + len as u64;
         let mut verified = Vec::new();
-        if !place.file.is_as_written(position) || !self.lock().findings.is_empty() {
+        if !segment.file.is_as_written(position) || !self.lock().findings.is_empty() {
             verified = checksums::verify(position..end, end, |buf, at| {
-                place.file.read_confirmed(buf, at)
+                segment.file.read_confirmed(buf, at)
             })
             .ok()?;
         }
@@ -146,25 +146,25 @@ impl PartitionLog {
             .shared
             .remover
             .regions
-            .ticket(place.file.identity()?, max)?;
+            .ticket(segment.file.identity()?, max)?;
         let mut state = self.lock();
-        if state.generations() != place.generations
+        if state.generations() != segment.generations
             || !state.are_in_place(from, verified.into_iter())
-            || state.is_in_short_tail(place.base, end)
+            || state.is_in_short_tail(segment.base, end)
         {
             return None;
         }
-        let at = state.segment_of(place.base)?;
+        let at = state.segment_of(segment.base)?;
         let is_invalidated = state.segments.get_mut(at)?.register_region(end);
         let mark = Mark {
             next,
-            base: place.base,
+            base: segment.base,
             position: end,
-            generations: place.generations,
+            generations: segment.generations,
         };
         state.mark(from, mark);
         Some(FileRegion {
-            file: place.file,
+            file: segment.file,
             position,
             len,
             next_offset: next,
@@ -189,7 +189,7 @@ impl State {
             // A truncation at position 0 splits no page, so it needs no protection.
             point.segment == Some(base)
                 && point.position > 0
-                && (1..LENT_TAIL_BYTES_MIN).contains(&behind)
+                && (1..REGION_TAIL_BYTES_MIN).contains(&behind)
         })
     }
 }

@@ -8,9 +8,9 @@
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::{Offset, Timestamp};
 
-use super::Found;
+use super::RecoveryPlan;
 use crate::error::FileError;
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 use crate::journal::record::RecoveryPoint;
 use crate::log::PartitionLog;
 use crate::log::compact::{CLEANED_FILE, decode_cleaned};
@@ -20,9 +20,9 @@ impl PartitionLog {
     /// What to recover instead of `found`, if compaction has rewritten the recovery point's segment.
     pub(super) fn advance_past_compaction(
         &self,
-        found: &Found,
+        found: &RecoveryPlan,
         now: Timestamp,
-    ) -> Result<Option<Found>, FileError> {
+    ) -> Result<Option<RecoveryPlan>, FileError> {
         let point = found.state.recovery_point;
         // A truncation that is still to be redone works by offset, so it does not need the recovery point's position.
         if found.empty || found.cut < point.offset {
@@ -119,7 +119,7 @@ impl PartitionLog {
 
     fn read_cleaned(&self) -> Result<Option<Offset>, FileError> {
         let path = self.dir.join(CLEANED_FILE);
-        let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
+        let Some(file) = open_if_exists(&*self.shared.env.disk, &path, OpenMode::Read)? else {
             return Ok(None);
         };
         let bytes = read_up_to(&*file, 0, 64).map_err(|e| FileError::new("read", &path, e))?;

@@ -10,7 +10,7 @@ use chronik_types::Offset;
 use crate::batch::Header;
 use crate::epochs::{self, LeaderEpochs};
 use crate::error::FileError;
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 use crate::log::{PartitionLog, State};
 
 impl PartitionLog {
@@ -113,7 +113,7 @@ impl PartitionLog {
     /// `None` if the file is missing or malformed.
     fn read_epochs(&self) -> Result<Option<LeaderEpochs>, FileError> {
         let path = self.dir.join(epochs::FILE_NAME);
-        let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
+        let Some(file) = open_if_exists(&*self.shared.env.disk, &path, OpenMode::Read)? else {
             return Ok(None);
         };
         let failed = |e| FileError::new("read", &path, e);

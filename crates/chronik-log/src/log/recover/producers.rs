@@ -12,7 +12,7 @@ use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::Offset;
 
 use crate::error::{FileError, unless_out_of_space};
-use crate::index::open_if_there;
+use crate::index::open_if_exists;
 use crate::log::transactions::{IndexFile, MatchedIndexes, Replay};
 use crate::log::{PartitionLog, State};
 use crate::producers::{self, Producers, Snapshot};
@@ -169,7 +169,7 @@ impl PartitionLog {
         offsets: Range<Offset>,
     ) -> Result<(Replay, u64), FileError> {
         let now = self.shared.env.clock.wall().as_millis();
-        producers.limit_seen(now);
+        producers.clamp_last_seen(now);
         let mut replay = Replay::new(producers, offsets.start, now);
         let mut bytes = 0;
         for span in access.with(|state| self.spans(state, offsets))? {
@@ -254,7 +254,7 @@ impl PartitionLog {
                 continue;
             };
             if !read.has_times {
-                read.producers.all_seen(written_at);
+                read.producers.set_all_last_seen(written_at);
             }
             // A snapshot below the cleaner offset must have no open transactions, because compaction may have removed
             // their markers.
@@ -285,7 +285,7 @@ impl PartitionLog {
     /// Returns the bytes of a snapshot, and an upper bound on the time at which it was written.
     fn read_snapshot(&self, taken_at: Offset) -> Result<Option<(Bytes, i64)>, FileError> {
         let path = self.dir.join(producers::file_name(taken_at));
-        let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
+        let Some(file) = open_if_exists(&*self.shared.env.disk, &path, OpenMode::Read)? else {
             return Ok(None);
         };
         let failed = |e| FileError::new("read", &path, e);

@@ -6,11 +6,11 @@
 use chronik_io::fs::DirEntry;
 use chronik_types::{Durability, Offset};
 
-use super::Found;
+use super::RecoveryPlan;
 use crate::journal::record::RecoveryPoint;
 use crate::log::compact::CLEANED_FILE;
 
-impl Found {
+impl RecoveryPlan {
     /// Returns the state to recover in a salvage of a directory with these files. If the journal is intact, its log
     /// start offset is kept, and missing first segments become a corrupt range that a repair can fill.
     pub(crate) fn salvaged(&self, files: &[DirEntry], is_journal_intact: bool) -> Self {

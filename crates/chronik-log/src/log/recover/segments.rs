@@ -5,8 +5,8 @@ use chronik_io::sync::Mutex;
 use chronik_io::task::map_in_parallel;
 use chronik_types::{Durability, Offset, Timestamp};
 
-use super::{Failed, Found, Loss};
-use crate::error::{FileError, unless_out_of_space, unless_refused};
+use super::{Failed, Loss, RecoveryPlan};
+use crate::error::{FileError, tolerate_failed_deletion, unless_out_of_space};
 use crate::log::append::DirOwner;
 use crate::log::segment::{Segment, file_name};
 use crate::log::{PartitionLog, State};
@@ -16,7 +16,7 @@ impl PartitionLog {
     pub(super) fn open_files(
         &self,
         state: &mut State,
-        found: &Found,
+        found: &RecoveryPlan,
         keeps_tail: bool,
         now: Timestamp,
     ) -> Result<(), Failed> {
@@ -109,7 +109,7 @@ impl PartitionLog {
     fn remove_stale_files(
         &self,
         state: &mut State,
-        found: &Found,
+        found: &RecoveryPlan,
         entries: &[DirEntry],
         last: Option<Offset>,
         keeps_tail: bool,
@@ -143,11 +143,11 @@ impl PartitionLog {
                 _ => entry.name.ends_with(".deleted") || entry.name.ends_with(".tmp"),
             };
             if stale {
-                let removed = self.remove_if_there(&entry.name);
+                let removed = self.remove_if_exists(&entry.name);
                 // Removing a file beyond the truncation offset must succeed, because it would later be mistaken for a
                 // part of the log.
                 if base < found.cut || suffix.contains('.') {
-                    unless_refused(removed)?;
+                    tolerate_failed_deletion(removed)?;
                 } else {
                     removed?;
                 }
@@ -162,7 +162,7 @@ impl PartitionLog {
     fn open_closed_segments(
         &self,
         state: &mut State,
-        found: &Found,
+        found: &RecoveryPlan,
         bases: &[Offset],
         threads: usize,
         now: Timestamp,
@@ -170,7 +170,7 @@ impl PartitionLog {
         let open = |base: &Offset| Segment::open(&self.shared, &self.dir, *base, now.as_millis());
         for mut segment in map_in_parallel(bases, threads, open)? {
             if found.redoes_truncation() {
-                segment.count_as_lent();
+                segment.assume_sent_zero_copy();
             }
             state.segments.push_back(segment);
         }
@@ -180,7 +180,7 @@ impl PartitionLog {
     fn open_at_recovery_point(
         &self,
         state: &mut State,
-        found: &Found,
+        found: &RecoveryPlan,
         base: Offset,
         keeps_tail: bool,
         now: Timestamp,
@@ -198,12 +198,12 @@ impl PartitionLog {
         if found.redoes_truncation() {
             // The truncation also removes the appends that followed it, which sockets of the previous process may still
             // be sending.
-            segment.count_as_lent();
+            segment.assume_sent_zero_copy();
         }
         self.cut_at_point(segment, found, keeps_tail)
     }
 
-    fn redo_truncation(&self, state: &mut State, found: &Found) -> Result<(), Failed> {
+    fn redo_truncation(&self, state: &mut State, found: &RecoveryPlan) -> Result<(), Failed> {
         let disk = &*self.shared.env.disk;
         // The truncation may have been applied to a segment but not to its indexes.
         for segment in &mut state.segments {
@@ -215,7 +215,7 @@ impl PartitionLog {
                 .times
                 .retain_checked(disk, |entry| i64::from(entry.relative) < end)?;
         }
-        self.cut_files(state, found.cut)?;
+        self.truncate_files(state, found.cut)?;
         Ok(())
     }
 
@@ -257,7 +257,7 @@ impl PartitionLog {
     }
 }
 
-impl Found {
+impl RecoveryPlan {
     /// Whether the journal has a truncation below the recovery point, which may not have reached the files.
     fn redoes_truncation(&self) -> bool {
         self.cut < self.state.recovery_point.offset

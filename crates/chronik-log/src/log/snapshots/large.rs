@@ -81,7 +81,7 @@ impl PartitionLog {
             self.prune_snapshots(&mut state)?;
             return Ok(Some(snapshot.taken_at));
         }
-        self.remove_if_there(&temporary)?;
+        self.remove_if_exists(&temporary)?;
         // This makes the next checkpoint try again, even if the log is idle until then.
         state.checkpoints.is_partial = true;
         // On a full disk, segments may be deleted without the snapshot, because the deletion frees the space that the

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use chronik_types::Offset;
 
 use crate::batch::{HEADER_BYTES, Header, headers};
-use crate::error::{FileError, unless_out_of_space, unless_refused};
+use crate::error::{FileError, tolerate_failed_deletion, unless_out_of_space};
 use crate::log::scan::SegmentScan;
 use crate::log::segment::file_name;
 use crate::log::{Damage, Gate, LogRead, PartitionLog, State};
@@ -169,7 +169,7 @@ impl PartitionLog {
                 let path = self.dir.join(file_name(base, ".txnindex"));
                 let offsets = base..offsets.end.min(taken_at);
                 match TransactionIndex::load(&*self.shared.env.disk, path, offsets) {
-                    Err(error) if error.is_of_device() => (None, None),
+                    Err(error) if error.is_device_failure() => (None, None),
                     Err(error) => return Err(error),
                     Ok(index) => (Some(index.digest()), Some(Box::new(index))),
                 }
@@ -210,7 +210,7 @@ impl PartitionLog {
             }
         }
         for base in matched.unused {
-            unless_refused(self.remove_if_there(&file_name(base, ".txnindex")))?;
+            tolerate_failed_deletion(self.remove_if_exists(&file_name(base, ".txnindex")))?;
         }
         state.transactions.aborted_end = aborted_end;
         state.transactions.unverified = None;
@@ -241,7 +241,7 @@ impl PartitionLog {
     ) -> Result<(), FileError> {
         let indexed = state.segments.iter().filter(|s| s.aborted.is_some());
         for base in indexed.map(|segment| segment.base) {
-            self.remove_if_there(&file_name(base, ".txnindex"))?;
+            self.remove_if_exists(&file_name(base, ".txnindex"))?;
         }
         state.forget_aborted();
         replay.has_transactions = true;

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_disk_earns_no_long_wait() {
+    fn a_stalled_disk_causes_no_long_wait() {
         let (mut gather, stall) = (Gather::default(), Duration::from_secs(60));
         waits(&mut gather, 4, Duration::ZERO);
         gather.on_committed(stall, 2, 0);

@@ -11,7 +11,7 @@ use chronik_types::words::shell_word;
 
 use crate::error::{FileError, OpenError};
 use crate::journal::record::LogId;
-use crate::journal::scan::{Scanned, Traced};
+use crate::journal::scan::{JournaledPartition, Scanned};
 use crate::log::{Loss, OWNER_FILE, PartitionKey, Shared, dir_name_of, is_partition_dir};
 
 /// Fails if the journal's damage could make incomplete logs look complete. In a salvage, it returns true instead, and
@@ -63,9 +63,10 @@ pub(super) fn check_journal(shared: &Shared, scanned: &mut Scanned) -> Result<bo
         scanned
             .partitions
             .retain(|id, traced| id.partition != key.partition || traced.name != key.topic);
-        scanned
-            .partitions
-            .insert(key.id(), Traced::new(key.topic, Durability::QuorumFsync));
+        scanned.partitions.insert(
+            key.id(),
+            JournaledPartition::new(key.topic, Durability::QuorumFsync),
+        );
     }
     Ok(true)
 }

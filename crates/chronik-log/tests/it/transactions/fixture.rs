@@ -16,7 +16,7 @@ use chronik_types::{
     TransactionResult, TransactionVersion,
 };
 
-use crate::compact::{Records, by_hand, keyed, records_of};
+use crate::compact::{Records, keyed, manual_cleaner, records_of};
 use crate::support::*;
 
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
@@ -66,7 +66,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) async fn new(config: LogConfig) -> Self {
-        Self::with_options(config, by_hand()).await
+        Self::with_options(config, manual_cleaner()).await
     }
 
     pub(super) async fn with_options(config: LogConfig, options: LogManagerOptions) -> Self {
@@ -100,7 +100,7 @@ impl Node {
         self.manager.close().await.unwrap();
         change(&self.world);
         let (durability, config) = (self.log.durability(), self.log.config());
-        Self::open(self.world, durability, config, by_hand()).await
+        Self::open(self.world, durability, config, manual_cleaner()).await
     }
 
     pub(super) fn rebuilds(&self) -> u64 {

@@ -10,7 +10,7 @@ use chronik_types::{Durability, Offset, TransactionResult, TransactionVersion};
 use proptest::prelude::*;
 
 use super::fixture::*;
-use crate::compact::by_hand;
+use crate::compact::manual_cleaner;
 use crate::support::SimWorld;
 
 #[derive(Clone, Copy, Debug)]
@@ -176,7 +176,7 @@ async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
         // With this value, the snapshot of a few producers counts as large.
         index_sync_bytes: 600,
         bypass_bytes: (seed & 32 == 0).then_some(1),
-        ..by_hand()
+        ..manual_cleaner()
     };
     let (mut world, rng) = (SimWorld::new(), Rng::seeded(seed));
     let mut coordinator = Coordinator::default();

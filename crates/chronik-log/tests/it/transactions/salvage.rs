@@ -76,7 +76,7 @@ async fn a_dropped_batch_or_marker_exposes_no_aborted_record_and_hides_no_commit
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_whose_outcome_nothing_shows_is_aborted_and_reported() {
+async fn a_transaction_with_an_unknown_outcome_is_aborted_and_reported() {
     for (marker, expected) in [
         (2, &[1, 4, 5, 13][..]),
         (3, &[4, 5, 13]),

@@ -73,7 +73,7 @@ async fn start(disk: &SimDisk, exit: Exit) -> RaftNode {
 }
 
 /// Sends a request from the leader to `node`.
-async fn tell(node: &RaftNode, kind: RpcKind, body: &[u8]) -> Result<Bytes, RpcError> {
+async fn send_from_leader(node: &RaftNode, kind: RpcKind, body: &[u8]) -> Result<Bytes, RpcError> {
     let envelope = Envelope {
         cluster_id: None,
         from: Member::from(2),
@@ -91,7 +91,7 @@ async fn install(node: &RaftNode) -> Result<Bytes, RpcError> {
         last_membership: StoredMembership::new(Some(log_id(1, 0)), membership()),
     };
     let chunk = Head::new(vote(2), meta, &image).encode(0, &image);
-    tell(node, RpcKind::SnapshotChunk, &chunk).await
+    send_from_leader(node, RpcKind::SnapshotChunk, &chunk).await
 }
 
 /// Installs the snapshot, with a power cut at the disk's `step`th operation. Returns false if the installation finishes
@@ -131,7 +131,7 @@ async fn has_snapshot(node: &RaftNode) -> bool {
 }
 
 /// Checks that the leader can send the snapshot again, and that the log then continues after the snapshot.
-async fn go_on(disk: &SimDisk, node: RaftNode) {
+async fn check_replication_continues(disk: &SimDisk, node: RaftNode) {
     install(&node).await.expect("installed");
     let next = Entry {
         log_id: log_id(2, 6),
@@ -143,7 +143,7 @@ async fn go_on(disk: &SimDisk, node: RaftNode) {
         leader_commit: Some(log_id(2, 5)),
         entries: vec![next.clone()],
     };
-    let answer = tell(&node, RpcKind::Append, &rpc::encode_append(&request)).await;
+    let answer = send_from_leader(&node, RpcKind::Append, &rpc::encode_append(&request)).await;
     let answer = rpc::decode_append_response(&answer.expect("answered"));
     assert!(matches!(answer, Ok(AppendResponse::Success)), "{answer:?}");
     drop(node);
@@ -168,7 +168,7 @@ async fn cut(slow: &str, step: u64, seed: u64) -> Option<bool> {
     }
     let node = start(&disk, no_exit()).await;
     let has_snapshot = has_snapshot(&node).await;
-    go_on(&disk, node).await;
+    check_replication_continues(&disk, node).await;
     Some(has_snapshot)
 }
 

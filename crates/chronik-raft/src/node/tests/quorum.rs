@@ -29,12 +29,12 @@ async fn three_voters(wire: &Arc<Wire>, disks: &[SimDisk; 3]) -> ([RaftNode; 3],
     let raft = nodes[0].inner.raft.wait(None);
     let is_heard = raft.metrics(|now| now.last_quorum_acked.is_some(), "a majority answers");
     in_time(is_heard).await.expect("it runs");
-    go_on(nodes.each_ref(), term).await;
+    write_and_check_followers(nodes.each_ref(), term).await;
     (nodes, term)
 }
 
 /// Writes an entry on the first node, and checks that all nodes apply it and follow that node in `term`.
-async fn go_on(nodes: [&RaftNode; 3], term: u64) {
+async fn write_and_check_followers(nodes: [&RaftNode; 3], term: u64) {
     let leader = nodes[0].member();
     let image = write(nodes[0], 1).await;
     let written = image.applied().expect("applied");
@@ -48,7 +48,7 @@ async fn go_on(nodes: [&RaftNode; 3], term: u64) {
 }
 
 /// Waits until a voter has sent three rounds of vote or pre-vote requests to the two others.
-async fn asks_for_votes(wire: &Wire, voter: Member) {
+async fn wait_for_vote_requests(wire: &Wire, voter: Member) {
     let asks = |(from, kind): &&(Member, RpcKind)| {
         *from == voter && matches!(kind, RpcKind::PreVote | RpcKind::Vote)
     };
@@ -63,13 +63,13 @@ async fn a_voter_that_was_cut_off_comes_back_into_the_same_term() {
     let (nodes, term) = three_voters(&wire, &disks).await;
     let away = nodes[2].member();
     *wire.loss.lock().unwrap() = Some(Loss::Everything(away));
-    asks_for_votes(&wire, away).await;
+    wait_for_vote_requests(&wire, away).await;
     *wire.loss.lock().unwrap() = None;
-    go_on(nodes.each_ref(), term).await;
+    write_and_check_followers(nodes.each_ref(), term).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_starts_with_an_older_log_and_hears_no_leader_unseats_nobody() {
+async fn a_voter_with_an_older_log_and_no_heartbeats_does_not_depose_the_leader() {
     let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk(), disk()]);
     let ([one, two, three], term) = three_voters(&wire, &disks).await;
     let away = three.member();
@@ -82,24 +82,24 @@ async fn a_voter_that_starts_with_an_older_log_and_hears_no_leader_unseats_nobod
     // The returning voter gets no appends, but the others receive its requests and respond.
     *wire.loss.lock().unwrap() = Some(Loss::Appends(away));
     let three = start_on(&wire, &disks[2], 3).await;
-    asks_for_votes(&wire, away).await;
+    wait_for_vote_requests(&wire, away).await;
     *wire.loss.lock().unwrap() = None;
-    go_on([&one, &two, &three], term).await;
+    write_and_check_followers([&one, &two, &three], term).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_hands_over_to_whom_it_asks_without_an_election_timeout() {
+async fn a_leadership_transfer_reaches_the_chosen_voter_without_an_election_timeout() {
     let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk(), disk()]);
     let (nodes, term) = three_voters(&wire, &disks).await;
-    let (leader, heir) = (&nodes[0], &nodes[2]);
+    let (leader, successor) = (&nodes[0], &nodes[2]);
     wire.sent.send_modify(Vec::clear);
-    leader.transfer_leadership(heir.member()).await;
-    assert_eq!(term_as_leader(heir).await, term + 1);
+    leader.transfer_leadership(successor.member()).await;
+    assert_eq!(term_as_leader(successor).await, term + 1);
     let sent = wire.sent.borrow();
     assert!(sent.contains(&(leader.member(), RpcKind::TransferLeader)));
     // A voter whose election timeout expires sends pre-votes first, so their absence shows that no timeout expired.
-    let is_missed = sent.iter().any(|(_, kind)| *kind == RpcKind::PreVote);
-    assert!(!is_missed, "{:?}", *sent);
+    let has_pre_vote = sent.iter().any(|(_, kind)| *kind == RpcKind::PreVote);
+    assert!(!has_pre_vote, "{:?}", *sent);
 }
 
 /// The leader has the entry on its own disk, so the stalled step is `commit` and not `persist`.
@@ -111,5 +111,5 @@ async fn a_leader_without_a_majority_reports_that_the_step_commit_is_stalled() {
     *wire.loss.lock().unwrap() = Some(Loss::Everything(leader.member()));
     let proposed = in_time(leader.propose(term, MetadataEntry::barrier())).await;
     let stalled = ProposeError::Stalled { step: "commit" };
-    assert_eq!(proposed.expect_err("nobody else has it"), stalled);
+    assert_eq!(proposed.expect_err("no other voter has the entry"), stalled);
 }

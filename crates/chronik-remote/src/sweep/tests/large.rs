@@ -46,12 +46,12 @@ struct Requests {
 }
 
 #[derive(Debug)]
-struct Invented {
+struct SyntheticStore {
     manifest: Manifest,
     requests: Arc<Requests>,
 }
 
-impl Invented {
+impl SyntheticStore {
     fn respond<T: Send + 'static>(&self, response: T) -> IoFuture<T> {
         let requests = Arc::clone(&self.requests);
         Box::pin(async move {
@@ -64,7 +64,7 @@ impl Invented {
     }
 }
 
-impl ObjectStore for Invented {
+impl ObjectStore for SyntheticStore {
     fn put(&self, _: &str, _: Vec<Bytes>) -> IoFuture<()> {
         unreachable!("a sweep stores nothing after its mark")
     }
@@ -115,7 +115,7 @@ async fn a_sweep_of_15_tib_keeps_16_bytes_per_chunk_and_reads_its_pages_side_by_
     let requests = Arc::<Requests>::default();
     let store = Store {
         url: StoreUrl::Directory("/store".into()),
-        objects: Arc::new(Invented {
+        objects: Arc::new(SyntheticStore {
             manifest,
             requests: Arc::clone(&requests),
         }),

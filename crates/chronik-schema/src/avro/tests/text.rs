@@ -3,7 +3,7 @@
 use super::{assert_refused, field, parse, parse_with, quoted, record, schema};
 
 #[test]
-fn the_canonical_text_is_that_of_java() {
+fn the_canonical_text_matches_java() {
     for (text, canonical) in [
         ("\u{feff}{ 'type' : 'float', 'doc': 'x' }\r\n", "'float'"),
         ("/* ' */ ['null', // \\\n 'int'] // end", "['null','int']"),

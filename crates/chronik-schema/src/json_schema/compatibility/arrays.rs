@@ -66,7 +66,12 @@ impl Comparison<'_> {
         let Some(reads) = reader.contains else {
             return Ok(());
         };
-        let least = |of: &Arrays| of.contains_count.min.as_ref().map_or(1.0, |it| it.value);
+        let least = |of: &Arrays| {
+            of.contains_count
+                .min
+                .as_ref()
+                .map_or(1.0, |bound| bound.value)
+        };
         let most = reader.contains_count.max.as_ref();
         let Some(writes) = writer.contains else {
             if least(reader) > 0.0 || most.is_some() {

@@ -88,7 +88,7 @@ impl<'a> Comparison<'a> {
     ) -> Result<(), Invalid> {
         let only = || format!("only the reader has the property {}", quote(name));
         let mut required_rule = "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL";
-        match self.cover(self.writer, writer, name)? {
+        match self.unlisted_constraint(self.writer, writer, name)? {
             Unlisted::Allowed if accepts_anything(self.reader.shape(reader)) => {
                 required_rule = "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL";
             }
@@ -130,7 +130,7 @@ impl<'a> Comparison<'a> {
         writer: Id,
     ) -> Result<(), Invalid> {
         let only = || format!("only the writer has the property {}", quote(name));
-        match self.cover(self.reader, reader, name)? {
+        match self.unlisted_constraint(self.reader, reader, name)? {
             Unlisted::Forbidden if self.policy == Policy::Lenient => {}
             Unlisted::Forbidden if !matches!(self.writer.shape(writer), Shape::Literal(false)) => {
                 let cause = match reader.patterns.is_empty() {
@@ -162,7 +162,7 @@ impl<'a> Comparison<'a> {
 
     /// Returns the constraint on a property that is not listed in `properties`. An object with patterns is never
     /// treated as open.
-    fn cover(
+    fn unlisted_constraint(
         &mut self,
         graph: &Graph,
         objects: &'a Objects,

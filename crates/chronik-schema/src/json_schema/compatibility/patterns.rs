@@ -17,7 +17,12 @@ impl<'a> Comparison<'a> {
     ) -> Result<(), Invalid> {
         self.budget
             .spend_many(reader.patterns.len() * writer.patterns.len())?;
-        let find = |of: &Objects, text| of.patterns.iter().find(|it| it.0 == text).map(|it| it.1);
+        let find = |of: &Objects, text| {
+            of.patterns
+                .iter()
+                .find(|entry| entry.0 == text)
+                .map(|entry| entry.1)
+        };
         for (text, read) in &reader.patterns {
             match find(writer, text.as_str()) {
                 Some(written) => _ = self.nested(|| path(text), *read, written)?,
@@ -27,11 +32,17 @@ impl<'a> Comparison<'a> {
         for (text, written) in writer
             .patterns
             .iter()
-            .filter(|it| find(reader, &it.0).is_none())
+            .filter(|entry| find(reader, &entry.0).is_none())
         {
             let is_covered = match rest(self.reader, reader) {
                 // The reader's match-all pattern was compared with all of the writer's patterns above.
-                _ if reader.patterns.iter().any(|it| MATCH_ALL.contains(&&*it.0)) => true,
+                _ if reader
+                    .patterns
+                    .iter()
+                    .any(|entry| MATCH_ALL.contains(&&*entry.0)) =>
+                {
+                    true
+                }
                 Unlisted::Allowed => true,
                 Unlisted::Forbidden => self.policy == Policy::Lenient,
                 Unlisted::Constrained(read) => self.accepts(read, *written)?,
@@ -66,7 +77,7 @@ impl<'a> Comparison<'a> {
         for (_, written) in writer
             .patterns
             .iter()
-            .filter(|it| !are_disjoint(text, &it.0))
+            .filter(|entry| !are_disjoint(text, &entry.0))
         {
             is_covered &= self.accepts(read, *written)?;
         }
@@ -112,7 +123,7 @@ fn are_disjoint(one: &str, other: &str) -> bool {
     fn prefix(pattern: &str) -> &str {
         let text = pattern
             .strip_prefix('^')
-            .filter(|it| !it.contains('|'))
+            .filter(|text| !text.contains('|'))
             .unwrap_or_default();
         let rest = text.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "_-".contains(c));
         let optional = usize::from(rest.starts_with(['*', '?', '{']));
@@ -121,7 +132,7 @@ fn are_disjoint(one: &str, other: &str) -> bool {
     prefix(one)
         .bytes()
         .zip(prefix(other).bytes())
-        .any(|(one, other)| one != other)
+        .any(|(left, other)| left != other)
 }
 
 fn path(text: &str) -> String {

@@ -83,8 +83,9 @@ impl Comparison<'_> {
         let limits = |of: &'a Numbers| [&of.inclusive.min, &of.inclusive.max];
         for (at, (keyword, added, _)) in EXCLUSIVE.into_iter().enumerate() {
             let both = limits(reader)[at].as_ref().zip(limits(writer)[at].as_ref());
-            let is_same =
-                both.is_some_and(|(one, other)| order(one, other) == Some(Ordering::Equal));
+            let is_same = both.is_some_and(|(reader_limit, other)| {
+                order(reader_limit, other) == Some(Ordering::Equal)
+            });
             if is_same && reader.excludes_limits[at] && !writer.excludes_limits[at] {
                 self.differs(added, keyword, "true", None);
             }

@@ -163,7 +163,7 @@ fn parts(graph: &Graph, id: Id) -> Vec<Id> {
 /// items.
 fn keywords(graph: &Graph, id: Id) -> [bool; 2] {
     let constrains =
-        |schema: Option<Id>| schema.is_some_and(|it| !accepts_anything(graph.shape(it)));
+        |schema: Option<Id>| schema.is_some_and(|id| !accepts_anything(graph.shape(id)));
     let mut found = [false; 2];
     for part in parts(graph, id) {
         match &graph.nodes[part].shape {
@@ -179,7 +179,7 @@ impl<'a> Evaluated<'a> {
     fn of(graph: &'a Graph, id: Id, budget: &mut Budget) -> Result<Self, Invalid> {
         let mut found = Self::default();
         let own = parts(graph, id);
-        let mut pending: Vec<_> = own.iter().map(|it| (*it, Vec::new())).collect();
+        let mut pending: Vec<_> = own.iter().map(|part| (*part, Vec::new())).collect();
         let mut seen = BTreeSet::new();
         while let Some((id, guards)) = pending.pop() {
             if guards.len() > GUARDS_MAX || !seen.insert((id, guards.clone())) {

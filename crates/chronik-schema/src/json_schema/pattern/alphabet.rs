@@ -51,7 +51,7 @@ impl Alphabet {
     }
 
     pub(super) fn encode(&self, text: &str) -> Vec<u8> {
-        let byte = |c: char| match self.ranges.partition_point(|it| it.0 <= c.into()) {
+        let byte = |c: char| match self.ranges.partition_point(|range| range.0 <= c.into()) {
             0 => c as u8,
             after => self.ranges[after - 1].1,
         };
@@ -78,7 +78,7 @@ impl Alphabet {
     fn class(&self, class: &ClassUnicode) -> ClassBytes {
         let ranges = class.ranges();
         let contains = |point: u32| {
-            let after = ranges.partition_point(|it| u32::from(it.start()) <= point);
+            let after = ranges.partition_point(|range| u32::from(range.start()) <= point);
             after > 0 && point <= ranges[after - 1].end().into()
         };
         let points = (0..ASCII_END).chain(self.samples.iter().copied());
@@ -98,8 +98,9 @@ fn collect(hir: &Hir, sets: &mut BTreeSet<Ranges>) {
             sets.extend(points.map(|point| vec![(point, point)]));
         }
         HirKind::Class(Class::Unicode(class)) if !class.is_ascii() => {
-            let ranges = class.iter().filter(|it| !it.end().is_ascii());
-            let ranges = ranges.map(|it| (ASCII_END.max(it.start().into()), it.end().into()));
+            let ranges = class.iter().filter(|range| !range.end().is_ascii());
+            let ranges =
+                ranges.map(|range| (ASCII_END.max(range.start().into()), range.end().into()));
             sets.insert(ranges.collect());
         }
         kind => kind.subs().iter().for_each(|part| collect(part, sets)),

@@ -41,9 +41,9 @@ fn measure(hir: &Hir, is_aligned: bool) -> Measure {
         }),
         HirKind::Alternation(branches) => {
             let branches = branches.iter().map(|branch| measure(branch, is_aligned));
-            let all = branches.reduce(|one, other| Measure {
-                live: one.live.saturating_add(other.live),
-                width: one.width.filter(|_| one.width == other.width),
+            let all = branches.reduce(|sum, other| Measure {
+                live: sum.live.saturating_add(other.live),
+                width: sum.width.filter(|_| sum.width == other.width),
             });
             all.unwrap_or_else(|| fixed(1, 0))
         }

@@ -47,7 +47,7 @@ fn types_and_scalars_may_only_widen() {
 }
 
 #[test]
-fn the_content_model_decides_which_properties_may_come_and_go() {
+fn the_content_model_decides_which_properties_may_be_added_or_removed() {
     check("
         {'properties':{}} | {'properties':{'a':{'type':'null'}}} | PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL | -
         {'properties':{}} | {'properties':{'a':true}} | - | -
@@ -94,7 +94,7 @@ fn every_keyword_that_can_refuse_a_value_is_compared() {
 }
 
 #[test]
-fn under_the_lenient_policy_optional_properties_come_and_go_in_any_object() {
+fn the_lenient_policy_allows_adding_and_removing_optional_properties() {
     for is_open in [true, false] {
         let object = |members: &str| {
             schema(&format!(

@@ -28,7 +28,7 @@ fn numbers_keep_their_digits_in_the_notation_of_java() {
 }
 
 #[test]
-fn a_refusal_names_the_place_and_the_cause() {
+fn a_refusal_names_the_path_and_the_cause() {
     let table = "
         [] | at #: a schema must be an object, true or false
         {'properties':{'a/b':{'type':'int'}}} | at #/properties/a~1b: the type 'int' is none of

@@ -226,7 +226,7 @@ fn patterns_are_read_as_javascript_or_java_reads_them() {
 }
 
 #[test]
-fn a_schema_that_would_refuse_valid_payloads_says_so_before_the_first() {
+fn check_validation_rejects_a_schema_that_would_refuse_valid_payloads() {
     for (text, cause) in [
         (
             r"{'properties':{'a':{'pattern':'(a)\\1'}}}",
@@ -245,7 +245,7 @@ fn a_schema_that_would_refuse_valid_payloads_says_so_before_the_first() {
 }
 
 #[test]
-fn a_choice_among_constants_is_a_lookup() {
+fn many_constant_branches_are_validated_with_one_lookup() {
     let list = |each: &dyn Fn(usize) -> String| Vec::from_iter((0..2000).map(each)).join(",");
     let numbers = list(&|n| n.to_string());
     for items in [
@@ -269,6 +269,6 @@ fn a_choice_among_constants_is_a_lookup() {
         }
     }
     let twice = schema("{'oneOf':[{'const':1},{'const':2},{'const':1},{'const':3},{'minimum':3}]}");
-    let verdicts = ["1", "2", "3", "4"].map(|it| twice.validate(it.as_bytes()).is_ok());
+    let verdicts = ["1", "2", "3", "4"].map(|payload| twice.validate(payload.as_bytes()).is_ok());
     assert_eq!(verdicts, [false, true, false, true]);
 }

@@ -54,7 +54,7 @@ impl Generator {
     }
 
     fn set_keyword(&mut self, schema: &mut Value, depth: usize, is_positive: bool) {
-        let Some(kind) = TYPES.into_iter().find(|it| schema["type"] == *it) else {
+        let Some(kind) = TYPES.into_iter().find(|name| schema["type"] == *name) else {
             return *schema = self.schema(depth, is_positive, None);
         };
         let own: &[&str] = match kind {
@@ -160,7 +160,7 @@ impl Generator {
         };
         let names: Vec<_> = keywords
             .keys()
-            .filter(|it| *it != "type")
+            .filter(|keyword| *keyword != "type")
             .cloned()
             .collect();
         let Some(keyword) = names.get(self.below(names.len() + 1)) else {
@@ -178,7 +178,7 @@ impl Generator {
             Value::Object(map) if has_map => map.values_mut().nth(at),
             Value::Array(list) if has_list => list.get_mut(at),
             Value::Number(number) => return *number = (1 + self.below(3)).into(),
-            one => Some(one).filter(|it| it.get("type").is_some()),
+            one => Some(one).filter(|value| value.get("type").is_some()),
         };
         match inner {
             Some(inner) => self.change(inner, depth.saturating_sub(1), is_positive),
@@ -208,7 +208,7 @@ impl Generator {
 fn has_open_patterns(schema: &Value) -> bool {
     let is_open = schema
         .get("additionalProperties")
-        .is_none_or(|it| *it == true);
+        .is_none_or(|additional| *additional == true);
     (schema.get("patternProperties").is_some() && is_open)
         || match schema {
             Value::Object(members) => members.values().any(has_open_patterns),
@@ -217,13 +217,13 @@ fn has_open_patterns(schema: &Value) -> bool {
         }
 }
 
-fn without_exclusion(schema: &Value) -> Value {
+fn one_of_as_any_of(schema: &Value) -> Value {
     match schema {
-        Value::Array(items) => items.iter().map(without_exclusion).collect(),
+        Value::Array(items) => items.iter().map(one_of_as_any_of).collect(),
         Value::Object(members) => {
             let mut copy: Value = members
                 .iter()
-                .map(|(name, it)| (name, without_exclusion(it)))
+                .map(|(name, value)| (name, one_of_as_any_of(value)))
                 .collect();
             if let Some(branches) = copy.as_object_mut().unwrap().remove("oneOf") {
                 let mut all = copy["allOf"].as_array().cloned().unwrap_or_default();
@@ -238,7 +238,7 @@ fn without_exclusion(schema: &Value) -> Value {
 
 #[test]
 fn no_value_of_the_writer_is_invalid_for_a_compatible_reader() {
-    let rounds = std::env::var("PROPTEST_CASES").map_or(3000, |it| it.parse().unwrap());
+    let rounds = std::env::var("PROPTEST_CASES").map_or(3000, |cases| cases.parse().unwrap());
     let mut generator = Generator {
         rng: TestRng::deterministic_rng(RngAlgorithm::ChaCha),
         draft: 0,
@@ -259,7 +259,7 @@ fn no_value_of_the_writer_is_invalid_for_a_compatible_reader() {
         }
         for (written, read) in [(&old, &new), (&new, &old)] {
             let [Some(writer), Some(reader), Some(lenient)] =
-                [written, read, &without_exclusion(read)].map(|it| generator.parse(it))
+                [written, read, &one_of_as_any_of(read)].map(|schema| generator.parse(schema))
             else {
                 continue;
             };
@@ -267,8 +267,9 @@ fn no_value_of_the_writer_is_invalid_for_a_compatible_reader() {
                 continue;
             }
             compared += 1;
-            let breaks = |it: &&String| {
-                writer.validate(it.as_bytes()).is_ok() && lenient.validate(it.as_bytes()).is_err()
+            let breaks = |payload: &&String| {
+                writer.validate(payload.as_bytes()).is_ok()
+                    && lenient.validate(payload.as_bytes()).is_err()
             };
             faults.extend(values.iter().find(breaks).map(|value| {
                 format!(

@@ -188,7 +188,7 @@ fn decimals_are_exact() {
 }
 
 #[test]
-fn a_reference_to_a_built_in_file_keeps_its_form_unless_it_differs() {
+fn a_redefined_built_in_type_keeps_its_json_form_only_with_the_same_fields() {
     let text = proto3("message M { google.protobuf.Timestamp t = 1; }");
     for (fields, json) in [
         (

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chronik_controller::topic_config::list;
 use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage, TopicImage};
 use chronik_coordinator::{ClusterMetadata, GroupTiming, StreamsConfig};
-use chronik_settings::{NodeConfig, OfGroup};
+use chronik_settings::{GroupSettingsLookup, NodeConfig};
 use chronik_types::{ChronikVersion, GroupProtocol, LogIndex, TopicId};
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl ClusterMetadata for ClusterView {
     }
 
     fn timing(&self, protocol: GroupProtocol, group: &str) -> GroupTiming {
-        let group = OfGroup::new(&self.image, &self.config, group);
+        let group = GroupSettingsLookup::new(&self.image, &self.config, group);
         let value = |name| group.millis(&format!("{}.{name}", protocol.name()));
         let session_timeout = value("session.timeout.ms");
         let interval = value("heartbeat.interval.ms");
@@ -61,7 +61,7 @@ impl ClusterMetadata for ClusterView {
     }
 
     fn streams_config(&self, group: &str) -> StreamsConfig {
-        let group = OfGroup::new(&self.image, &self.config, group);
+        let group = GroupSettingsLookup::new(&self.image, &self.config, group);
         let replicas = group.number("streams.num.standby.replicas");
         StreamsConfig {
             initial_delay: group.millis("streams.initial.rebalance.delay.ms"),

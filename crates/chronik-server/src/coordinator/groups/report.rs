@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
-use chronik_coordinator::{Facts, GroupShard, GroupState, GroupView};
+use chronik_coordinator::{GroupShard, GroupState, GroupView, ShardCounts};
 use chronik_metrics::Scrape;
 use chronik_protocol::{Limits, Str, decode_assignment};
 use chronik_types::{Offset, PartitionId};
@@ -69,7 +69,7 @@ struct GroupOffset {
 impl GroupCoordinator {
     /// Adds the metrics of the groups that this node coordinates.
     pub(crate) async fn add_metrics(&self, scrape: &mut Scrape, image: &MetadataImage) {
-        let (mut facts, mut sizes) = (Facts::default(), Vec::new());
+        let (mut facts, mut sizes) = (ShardCounts::default(), Vec::new());
         for shard in self.shards() {
             // A shard that is loading or unloading is skipped.
             let read_state = |shard: &GroupShard| (shard.facts(), group_sizes(shard, SERIES_MAX));
@@ -393,7 +393,7 @@ fn assigned(assignment: &Bytes, limit: &mut usize) -> Option<Vec<Value>> {
     Some(topics.collect())
 }
 
-fn add(sum: &mut Facts, of_shard: &Facts) {
+fn add(sum: &mut ShardCounts, of_shard: &ShardCounts) {
     sum.empty += of_shard.empty;
     sum.preparing_rebalance += of_shard.preparing_rebalance;
     sum.completing_rebalance += of_shard.completing_rebalance;

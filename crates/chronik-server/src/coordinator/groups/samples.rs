@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chronik_controller::MetadataImage;
-use chronik_coordinator::{GroupReading, GroupShard, GroupState};
+use chronik_coordinator::{GroupShard, GroupState, GroupSubscriptionView};
 use chronik_findings::groups::{GroupSample, Member, PartitionSample, TopicSample, is_generated};
 use chronik_findings::text::cut;
 use chronik_protocol::Limits;
@@ -77,8 +77,12 @@ impl GroupCoordinator {
     }
 }
 
-fn sample(image: &MetadataImage, reading: GroupReading, offsets_retention_ms: i64) -> GroupSample {
-    let GroupReading {
+fn sample(
+    image: &MetadataImage,
+    reading: GroupSubscriptionView,
+    offsets_retention_ms: i64,
+) -> GroupSample {
+    let GroupSubscriptionView {
         view,
         mut subscribed_topics,
         expires_at,

@@ -74,7 +74,7 @@ async fn handshake(
     };
     let established = established.map_err(|error| match error {
         HandshakeError::Closed => None,
-        error if error.is_of_peer_certificate() => refuse(None, error.to_string()),
+        error if error.is_peer_certificate_error() => refuse(None, error.to_string()),
         error => Some(error.to_string()),
     })?;
     // On a SASL listener the login decides the principal.

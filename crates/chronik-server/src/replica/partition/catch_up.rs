@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_replication::{FetchAnswer, FollowerProgress, Replicated};
+use chronik_replication::{FollowerProgress, LeaderFetchResponse, Replicated};
 use chronik_types::{Durability, Instant, NodeId, Offset};
 
 use super::{Partition, State};
@@ -82,7 +82,7 @@ impl Partition {
         self: &Arc<Self>,
         state: &mut State,
         start: Offset,
-        answer: &FetchAnswer,
+        answer: &LeaderFetchResponse,
     ) {
         if self.log.durability() != Durability::QuorumMemory {
             return;

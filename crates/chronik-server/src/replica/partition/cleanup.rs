@@ -115,7 +115,7 @@ impl Partition {
 
     /// Whether this node has a store, and the topic has not opted out.
     pub(crate) fn is_backed_up(&self) -> bool {
-        self.lock().rules.backup_patience.is_some()
+        self.lock().rules.backup_wait_max.is_some()
     }
 
     /// Records that the backup has made progress, and needs the tombstones and markers from `offset` on.
@@ -133,7 +133,7 @@ impl Partition {
     /// Returns the offset from which tombstones and markers are kept for the backup. The hold on a stuck backup times
     /// out, like the hold on an absent replica, and the backup then uploads the whole log again.
     fn backup_hold(&self, state: &State) -> Option<Offset> {
-        let (timeout, (offset, since)) = (state.rules.backup_patience?, state.cleanup.backup_hold);
+        let (timeout, (offset, since)) = (state.rules.backup_wait_max?, state.cleanup.backup_hold);
         (self.replication.clock.now().since(since) < timeout).then_some(offset)
     }
 

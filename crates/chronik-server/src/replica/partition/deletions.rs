@@ -2,7 +2,7 @@
 
 use chronik_findings::Now;
 use chronik_findings::disk::{HORIZON_MS, TopicUsage};
-use chronik_findings::groups::{Expiry, LogFacts, Miss};
+use chronik_findings::groups::{Expiry, LogInfo, Miss};
 use chronik_types::{Offset, Timestamp};
 
 use super::Partition;
@@ -59,7 +59,7 @@ impl Partition {
         now: Now,
         position: Offset,
         has_markers: bool,
-    ) -> Option<LogFacts> {
+    ) -> Option<LogInfo> {
         let positions = self
             .positions(None)
             .ok()
@@ -72,7 +72,7 @@ impl Partition {
         deletions
             .misses
             .retain(|(at_ms, _)| now.is_within(MISS_ROUNDS, *at_ms));
-        Some(LogFacts {
+        Some(LogInfo {
             start: start.get(),
             end: end.get(),
             stable: positions.stable.last_stable_offset.get(),

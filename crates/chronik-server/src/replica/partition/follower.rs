@@ -255,7 +255,7 @@ impl Partition {
                 return AfterFetch::Pause(follower.on_failed(now));
             }
         };
-        let effect = view.with(|log| follower.on_answer(now, &request, &answer, log));
+        let effect = view.with(|log| follower.on_response(now, &request, &answer, log));
         match effect {
             FollowerEffect::None => AfterFetch::Nothing,
             FollowerEffect::Advance(progress) => {

@@ -6,8 +6,8 @@ use chronik_controller::PartitionRegistration;
 use chronik_log::ReadError;
 use chronik_protocol::BatchIter;
 use chronik_replication::{
-    Diverging, EpochRefused, FetchAnswer, FetchRefused, FollowerFetch, IsrProposal, Leader,
-    LeaderEffects, LongerLog, Registration,
+    Diverging, EpochRefused, FetchRefused, FollowerFetch, IsrProposal, Leader, LeaderEffects,
+    LeaderFetchResponse, LongerLog, Registration,
 };
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 use chronik_variants::BrokenVariant;
@@ -55,13 +55,13 @@ impl ReplicaFetchError {
         }
     }
 
-    pub(crate) fn answer(self) -> FetchAnswer {
+    pub(crate) fn answer(self) -> LeaderFetchResponse {
         let (error, diverging, log_start) = match self {
             Self::Code(code) => (code, None, None),
             Self::Diverges(diverging) => (ErrorCode::None, Some(diverging), None),
             Self::OutOfRange { log_start } => (ErrorCode::OffsetOutOfRange, None, Some(log_start)),
         };
-        FetchAnswer {
+        LeaderFetchResponse {
             error,
             diverging,
             high_watermark: None,
@@ -318,7 +318,7 @@ impl Partition {
         let registration = answer.map(registration);
         let answer = registration.as_ref().map_err(|code| *code);
         self.with_leader(|leader| {
-            leader.on_answer(now, proposal, answer, &|n| live.get(&n).copied())
+            leader.on_response(now, proposal, answer, &|n| live.get(&n).copied())
         });
     }
 

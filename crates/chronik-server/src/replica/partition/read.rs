@@ -428,7 +428,7 @@ impl Partition {
 fn is_damage(error: &ReadError) -> bool {
     match error {
         ReadError::Corrupt { .. } => true,
-        ReadError::File(error) => error.is_of_device(),
+        ReadError::File(error) => error.is_device_failure(),
         ReadError::OutOfRange { .. } | ReadError::UnknownOutcomes { .. } | ReadError::Closed => {
             false
         }

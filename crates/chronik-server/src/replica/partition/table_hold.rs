@@ -60,7 +60,7 @@ impl Partition {
 
     /// Returns the first offset that is kept for the table, or `None` if the topic has no table or the hold has ended.
     pub(crate) fn table_hold(&self) -> Option<Offset> {
-        let Some(timeout) = self.rules().table_patience else {
+        let Some(timeout) = self.rules().table_wait_limit else {
             self.lock().table = None;
             return None;
         };

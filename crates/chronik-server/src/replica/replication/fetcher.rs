@@ -262,7 +262,7 @@ impl Fetcher {
                     // The time is computed before the grant, so that a withheld grant always has a timer.
                     session.grant_at = share.next_turn(now, ThrottleSet::RECEIVING);
                     request.grant = share.grant(now);
-                    if session.is_journal_short_of_room() {
+                    if session.is_journal_low_on_space() {
                         request.grant = request.grant.map(|_| Grant::NOTHING);
                         session.grant_at = Some(now + JOURNAL_POLL);
                     }
@@ -325,9 +325,9 @@ impl Fetcher {
 }
 
 impl Session {
-    fn is_journal_short_of_room(&self) -> bool {
+    fn is_journal_low_on_space(&self) -> bool {
         let any = self.streams.values().next();
-        any.is_some_and(|stream| stream.partition.log.is_journal_short_of_room())
+        any.is_some_and(|stream| stream.partition.log.is_journal_low_on_space())
     }
 
     fn confirmable(&mut self) -> u64 {

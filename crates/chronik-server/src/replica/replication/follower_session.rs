@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_replication::FetchAnswer;
+use chronik_replication::LeaderFetchResponse;
 use chronik_types::codec::DecodeError;
 use chronik_types::{BrokerEpoch, ErrorCode, Instant, LeaderEpoch, NodeId, Offset};
 use tokio::sync::mpsc;
@@ -443,7 +443,7 @@ impl Stream {
         let part = ReplicaFetchPartition {
             index: 0,
             number: self.number,
-            answer: FetchAnswer {
+            answer: LeaderFetchResponse {
                 has_records: true,
                 ..answer(positions.high_watermark, positions.log_start)
             },
@@ -454,8 +454,8 @@ impl Stream {
     }
 }
 
-fn answer(high_watermark: Offset, log_start: Offset) -> FetchAnswer {
-    FetchAnswer {
+fn answer(high_watermark: Offset, log_start: Offset) -> LeaderFetchResponse {
+    LeaderFetchResponse {
         error: ErrorCode::None,
         diverging: None,
         high_watermark: Some(high_watermark),

@@ -28,7 +28,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use chronik_protocol::BatchIter;
 use chronik_replication::{
-    CleanupNotice, CleanupReport, Compacted, Diverging, FetchAnswer, FetchPosition,
+    CleanupNotice, CleanupReport, Compacted, Diverging, FetchPosition, LeaderFetchResponse,
 };
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset, PartitionId, TopicId};
@@ -125,7 +125,7 @@ impl FollowerOffsets {
 pub(crate) struct ReplicaFetchPartition {
     pub(crate) index: u32,
     pub(crate) number: u32,
-    pub(crate) answer: FetchAnswer,
+    pub(crate) answer: LeaderFetchResponse,
     pub(crate) records: Bytes,
     pub(crate) cleanup: Option<CleanupNotice>,
 }
@@ -373,7 +373,7 @@ pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, 
         })?;
         let (high_watermark, log_start) = (r.option(offset)?, r.option(offset)?);
         let len = r.u32()? as usize;
-        let answer = FetchAnswer {
+        let answer = LeaderFetchResponse {
             error,
             diverging,
             high_watermark,
@@ -497,7 +497,7 @@ mod tests {
         let mut part = ReplicaFetchPartition {
             index: 3,
             number: 1,
-            answer: FetchAnswer {
+            answer: LeaderFetchResponse {
                 error: ErrorCode::None,
                 diverging: None,
                 high_watermark: None,
@@ -527,7 +527,7 @@ mod tests {
         let part = |index, records: &'static [u8]| ReplicaFetchPartition {
             index,
             number: 1,
-            answer: FetchAnswer {
+            answer: LeaderFetchResponse {
                 error: ErrorCode::None,
                 diverging: (index == 2).then_some(Diverging {
                     epoch: LeaderEpoch::new(3),

@@ -48,7 +48,7 @@ fn each_listener_has_its_own_mechanisms_users_and_session_lifetime() {
 }
 
 #[test]
-fn what_cannot_be_honoured_refuses_the_start_without_showing_a_secret() {
+fn unsupported_settings_are_rejected_without_showing_a_secret() {
     let unclosed = format!(r#"{PLAIN_MODULE} required user_a="hunter2;"#);
     let oauth = (MECHANISMS, "OAUTHBEARER");
     let url = ("sasl.oauthbearer.jwks.endpoint.url", "file:/k");

@@ -6,7 +6,7 @@ use chronik_protocol::generated::erase_table_rows_request::ErasedKey;
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn an_erasure_that_is_reported_complete_has_left_the_key_in_no_object_and_all_other_rows() {
+async fn a_completed_erasure_leaves_the_key_in_no_object_and_keeps_all_other_rows() {
     for seed in 0..8 {
         let store = Memory {
             objects: Arc::default(),

@@ -87,7 +87,7 @@ async fn event_types_with_the_same_fields_and_tombstones_have_different_rows() {
 }
 
 #[tokio::test]
-async fn json_that_its_columns_would_change_stays_and_is_a_bad_row_only_if_it_is_wrong() {
+async fn json_that_does_not_fit_its_columns_is_kept_and_is_a_bad_row_only_if_it_is_invalid() {
     let text = json!({"properties": {
         "at": {"type": "string", "format": "date-time"},
         "day": {"type": "string", "format": "date"},
@@ -297,7 +297,7 @@ async fn a_table_of_format_1_keeps_filling_the_columns_that_its_queries_read() {
 }
 
 #[tokio::test]
-async fn a_renumbered_field_and_the_name_of_another_event_type_take_no_wrong_column() {
+async fn a_field_finds_its_column_despite_renumbering_or_the_same_name_in_another_event_type() {
     let texts = ["int64 email = 1; int64 phone = 2;", "int64 phone = 1;"]
         .map(|fields| format!(r#"syntax = "proto3"; message M {{ {fields} }}"#));
     let mut renumbered = topic(Format::Protobuf, &texts.each_ref().map(String::as_str));

@@ -83,11 +83,11 @@ fn pass(log: &[Bytes], dirty: i64, now: i64, last_batches: &LastBatches) -> Vec<
         kept: None,
         kept_markers: KeptMarkers::default(),
         observed: Observed::default(),
-        counted: Counted::default(),
+        counted: RecordCounts::default(),
     };
     let mut out = Vec::new();
     for batch in log {
-        match filter.judge(&header(batch), batch).unwrap() {
+        match filter.evaluate(&header(batch), batch).unwrap() {
             Verdict::Keep => out.push(batch.clone()),
             Verdict::Replace(batch) => out.push(batch),
             Verdict::Drop => {}
@@ -129,12 +129,12 @@ fn the_last_value_of_every_key_stays_where_it_was() {
     ];
     let after = clean(&log, NOW);
     assert_eq!(shape(&after), "0..=2[2] 4..=5[4, 5] 6..=6[6]");
-    assert_eq!(after[1..], log[2..], "what stays whole is the same bytes");
+    assert_eq!(after[1..], log[2..], "intact batches are unchanged");
     assert_eq!(clean(&after, NOW), after);
 }
 
 #[test]
-fn a_record_without_a_key_goes() {
+fn a_record_without_a_key_is_removed() {
     let log = [
         batch(0, &[("", Some("1")), ("a", Some("1"))]),
         batch(2, &[("b", Some("1"))]),
@@ -143,7 +143,7 @@ fn a_record_without_a_key_goes() {
 }
 
 #[test]
-fn a_tombstone_stays_until_its_horizon_and_takes_its_key_along() {
+fn a_tombstone_removes_earlier_values_and_is_kept_until_its_delete_horizon() {
     let log = [
         batch(0, &[("a", Some("1")), ("b", Some("1"))]),
         batch(2, &[("a", None)]),
@@ -159,7 +159,7 @@ fn a_tombstone_stays_until_its_horizon_and_takes_its_key_along() {
 }
 
 #[test]
-fn a_tombstone_in_the_clean_part_goes_without_being_in_the_map() {
+fn a_tombstone_in_the_clean_part_expires_although_its_key_is_not_in_the_map() {
     let log = [
         batch(0, &[("a", None), ("b", Some("1"))]),
         batch(2, &[("c", Some("1"))]),
@@ -190,7 +190,7 @@ fn the_last_batch_of_a_producer_and_the_last_of_the_round_stay_without_records()
 }
 
 #[test]
-fn aborted_data_goes_at_once_and_supersedes_nothing() {
+fn aborted_data_is_removed_at_once_and_supersedes_nothing() {
     let log = [
         batch(0, &[("a", Some("before"))]),
         data(1, 7, 0, "a"),
@@ -214,7 +214,11 @@ fn a_marker_stays_until_its_data_is_gone_and_then_until_a_horizon() {
         batch(2, &[("a", Some("after"))]),
     ];
     let first = clean(&log, NOW);
-    assert_eq!(shape(&first), "1..=1[1] 2..=2[2]", "it still saw the data");
+    assert_eq!(
+        shape(&first),
+        "1..=1[1] 2..=2[2]",
+        "the first pass still saw the transaction's data"
+    );
     assert_eq!(first[0], log[1]);
     let second = clean(&first, NOW);
     let horizon = delete_horizon(&Header::parse(&second[0]).unwrap());

@@ -1,7 +1,7 @@
 //! Tests of how a leader and a follower handle replica fetch requests and responses.
 
 use bytes::Bytes;
-use chronik_replication::{Diverging, FetchAnswer};
+use chronik_replication::{Diverging, LeaderFetchResponse};
 use chronik_types::ErrorCode;
 
 use super::*;
@@ -287,7 +287,7 @@ async fn a_follower_with_a_full_disk_still_advances_its_log_start() {
     let part = ReplicaFetchPartition {
         index: 0,
         number: 0,
-        answer: FetchAnswer {
+        answer: LeaderFetchResponse {
             error: ErrorCode::None,
             diverging: None,
             high_watermark: Some(Offset::new(3)),
