@@ -1,4 +1,4 @@
-//! Compaction by the running node: the last value of every key stays, in order, through kills.
+//! Compaction on a running node keeps the last value of every key, in order, even if the node is killed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,13 +14,13 @@ use crate::wire::{create_topic, fetch_request, produce};
 
 const TOPIC: &str = "compacted";
 const KEYS: usize = 50;
-/// Bytes of a batch: a segment of 1 MiB holds about 30.
+/// The size of a batch, so that a segment of 1 MiB holds about 30.
 const BATCH_BYTES: usize = 32 << 10;
 
-/// By offset: key and value.
+/// The key and value at each offset.
 type Records = BTreeMap<i64, (String, Option<String>)>;
 
-/// Small files, and a cleaner that looks again soon.
+/// Starts a node with frequent checkpoints and a short cleaner backoff.
 fn start(dir: &Path) -> Node {
     let file = dir.join("chronik.toml");
     let text = "\"chronik.checkpoint.max.bytes\" = 1048576\n\"log.cleaner.backoff.ms\" = 100\n";
@@ -39,7 +39,7 @@ async fn create(connection: &Connection) {
     create_topic(connection, TOPIC, &configs).await;
 }
 
-/// Batches of four records over a few keys. Every 17th record is a tombstone.
+/// Builds a batch of four records over a few keys. Every 17th record is a tombstone.
 fn batch(number: usize) -> (Bytes, Vec<(String, Option<String>)>) {
     let codecs = [Codec::None, Codec::Lz4, Codec::Zstd];
     let mut builder = BatchBuilder::new(codecs[number % codecs.len()]);
@@ -58,7 +58,7 @@ fn batch(number: usize) -> (Bytes, Vec<(String, Option<String>)>) {
     (builder.build().unwrap(), records)
 }
 
-/// Text that no codec makes much smaller.
+/// Returns text that no codec compresses much.
 fn noise(seed: usize, bytes: usize) -> String {
     let mut state = seed as u64 + 1;
     let mut text = format!("value {seed} ");
@@ -71,7 +71,8 @@ fn noise(seed: usize, bytes: usize) -> String {
     text
 }
 
-/// Writes batches one after the other; false once the connection is gone, the last one in doubt.
+/// Writes batches one after the other. Returns false if the connection closes; the last batch may then be stored or
+/// not.
 async fn write(connection: &Connection, count: usize, written: &mut Written) -> bool {
     for _ in 0..count {
         let (bytes, records) = batch(written.batches);
@@ -95,12 +96,12 @@ struct Written {
 
 impl Written {
     fn note(&mut self, base: i64, records: Vec<(String, Option<String>)>) {
-        // The one in doubt was stored, and stored again now: what it says is the same.
+        // A batch with an unknown outcome may be stored twice, but both copies hold the same records.
         self.records.extend((base..).zip(records));
     }
 }
 
-/// Everything that can be read, in the order it came.
+/// Reads all records, and checks that their offsets increase.
 async fn read(connection: &Connection) -> Records {
     let mut found = Records::new();
     let mut offset = 0;
@@ -130,7 +131,7 @@ async fn read(connection: &Connection) -> Records {
     }
 }
 
-/// I11. Records that were in doubt may be there as well, with offsets nobody was told.
+/// Checks I11. Records with an unknown outcome may be present too, at offsets that were never acknowledged.
 fn assert_is_compaction(found: &Records, written: &Written) {
     let mut last: BTreeMap<&str, i64> = BTreeMap::new();
     for (offset, (key, _)) in &written.records {
@@ -162,7 +163,7 @@ async fn the_last_value_of_every_key_is_read_after_compaction_and_a_restart() {
         create(&connection).await;
         let mut written = Written::default();
         assert!(write(&connection, 200, &mut written).await);
-        // Each pass says what it did; the last of these leaves less than is written by the keys.
+        // Each cleaner pass logs its result. After a pass, fewer records remain than were written.
         let line = node.wait_for_line("event=\"compacted\"");
         assert!(
             line.contains("log=\"compacted-0\"") && line.contains("dropped="),
@@ -180,7 +181,7 @@ async fn the_last_value_of_every_key_is_read_after_compaction_and_a_restart() {
         let storage = client.partition_storage(TOPIC).await;
         let told = storage[&PartitionId::new(0)].compaction.clone().unwrap();
         assert!(told.upto.get() > 0 && told.last.is_some(), "{told:?}");
-        // A record needs a key, and a batch a segment that holds it.
+        // A compacted topic refuses a record without a key.
         let keyless = crate::wire::batch(Codec::None, b"value");
         let answer = produce(&connection, TOPIC, keyless).await;
         assert_eq!(answer.map(|a| a.0), Some(ErrorCode::InvalidRecord.code()));
@@ -196,7 +197,7 @@ async fn the_last_value_of_every_key_is_read_after_compaction_and_a_restart() {
     tokio::time::timeout(minutes, test).await.expect("in time");
 }
 
-/// Each round ends by `kill -9` as soon as a compaction has ended, while others go on.
+/// Each round ends with `kill -9` shortly after one compaction has finished, while further ones run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compaction_that_is_killed_loses_no_key() {
     const ROUNDS: u64 = 5;

@@ -1,4 +1,4 @@
-//! Flags, environment and file as the binary reads them.
+//! How the binary reads its flags, its environment and its configuration file.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -245,7 +245,7 @@ fn a_clusters_settings_are_explained_and_its_secret_is_read_and_never_repeated()
     assert!(said.contains("2@b:9192  this node"), "{said}");
     assert!(said.contains("chmod 600"), "{said}");
 
-    // A file for all three, and a node that is none of them.
+    // The file lists three voters, and this node is not one of them.
     let (code, said) = check(&[], &[("CHRONIK_NODE_ID", "4")]);
     assert_eq!(code, Some(2), "{said}");
     assert!(
@@ -261,7 +261,7 @@ fn a_clusters_settings_are_explained_and_its_secret_is_read_and_never_repeated()
     assert_eq!(code, Some(2), "{said}");
     assert!(said.contains(secret.to_str().unwrap()), "{said}");
 
-    // What is wrong in a file is told by its line, not with it.
+    // An error names the line's number but does not quote the line, which may hold the secret.
     std::fs::write(&file, "\nchronik.cluster.secret = \"nobody else\n").unwrap();
     let (code, said) = check(&[], &[]);
     assert_eq!(code, Some(2), "{said}");

@@ -1,4 +1,4 @@
-//! Configurations over the wire: as Kafka 4.4.0 tells them, and with effect while the node runs.
+//! The configuration APIs: they describe settings as Kafka 4.4.0 does, and changes take effect while the node runs.
 
 use std::collections::BTreeMap;
 
@@ -34,8 +34,7 @@ async fn start(dir: &tempfile::TempDir) -> (Node, Connection) {
     (node, connection)
 }
 
-/// The configurations of a resource by name, with everything that is told of them; panics
-/// if it is refused.
+/// Returns the configurations of a resource by name, with synonyms and documentation. Panics if the request is refused.
 pub(crate) async fn describe(
     connection: &Connection,
     kind: i8,
@@ -44,7 +43,7 @@ pub(crate) async fn describe(
     describe_with(connection, (kind, name), true).await
 }
 
-/// As [`describe`], with documentation or without.
+/// Like [`describe`], but the documentation is optional.
 async fn describe_with(
     connection: &Connection,
     (kind, name): (i8, &str),
@@ -66,7 +65,7 @@ async fn describe_with(
     configs.map(|c| (c.name.to_string(), c)).collect()
 }
 
-/// Changes one configuration; the outcome's code and words.
+/// Changes one configuration; returns the error code and message.
 async fn alter(
     connection: &Connection,
     (kind, resource): (i8, &str),
@@ -91,7 +90,7 @@ async fn alter(
     format!("{} {words}", error_name(answer.error_code))
 }
 
-/// `source value` of every synonym.
+/// Formats every synonym as `name=value (source)`.
 fn synonyms(config: &DescribeConfigsResourceResult) -> Vec<String> {
     let synonyms = config.synonyms.iter();
     synonyms
@@ -106,7 +105,7 @@ fn synonyms(config: &DescribeConfigsResourceResult) -> Vec<String> {
         .collect()
 }
 
-/// A row of the reference as a line: type, default, and marks.
+/// Formats a configuration like a row of the reference: type, default, and the read-only and sensitive flags.
 fn told(config: &DescribeConfigsResourceResult) -> String {
     const TYPES: [&str; 10] = [
         "?", "BOOLEAN", "STRING", "INT", "SHORT", "LONG", "DOUBLE", "LIST", "CLASS", "PASSWORD",
@@ -131,7 +130,7 @@ fn told(config: &DescribeConfigsResourceResult) -> String {
     )
 }
 
-/// What Kafka 4.4.0 told of a fresh node, by scope and name.
+/// Returns what Kafka 4.4.0 describes on a fresh node, by scope and name.
 fn reference() -> BTreeMap<(&'static str, &'static str), String> {
     let rows = include_str!("../data/kafka-4.4.0-configs.tsv")
         .lines()
@@ -164,7 +163,7 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
     let mut differences = Vec::new();
     for (scope, kind, name) in scopes {
         let mut here = describe(&connection, kind, name).await;
-        // A small volume lowers the value in force, but not the default among the synonyms.
+        // A small volume lowers the effective segment size, so the test compares the default among the synonyms.
         for prefix in ["", "log.", "offsets.topic.", "transaction.state.log."] {
             if let Some(config) = here.get_mut(&format!("{prefix}segment.bytes")) {
                 config.value = config.synonyms[0].value.clone();
@@ -174,7 +173,7 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         for ((_, name), kafka) in expected {
             match here.remove(*name).map(|config| told(&config)) {
                 Some(here) if here == *kafka => {}
-                // A path of the machine that Kafka ran on.
+                // The reference has a path of the machine that Kafka ran on, so only the flags are compared.
                 Some(here) if kafka.contains("(path)") => {
                     let marks = kafka.split(' ').skip(2);
                     assert!(marks.eq(here.split(' ').skip(2)), "{name}: {here}");
@@ -186,7 +185,7 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         // Kafka's authorizer reads these itself, so Kafka lists them only when they are set.
         here.remove("super.users");
         here.remove("allow.everyone.if.no.acl.found");
-        // These are Kafka 4.5's.
+        // These settings are from Kafka 4.5.
         here.retain(|name, _| !name.contains(".release.backoff."));
         // An internal configuration of Kafka, which it does not list.
         here.remove("producer.id.expiration.check.interval.ms");
@@ -223,7 +222,7 @@ async fn every_configuration_is_explained_to_those_who_ask_for_it() {
     let dir = data_dir();
     let (_node, connection) = start(&dir).await;
     create_topic(&connection, "t", &[]).await;
-    // Only what is set for all brokers is told of them.
+    // The cluster-wide broker resource describes only settings that have been set, so one is set first.
     let set = alter(&connection, (BROKER, ""), "message.max.bytes", Some("5000")).await;
     assert_eq!(set, "NONE ");
     for (kind, name) in [
@@ -305,7 +304,7 @@ async fn a_nodes_own_settings_give_topics_their_defaults() {
         (policy.value.as_deref(), policy.config_source),
         (Some("compact"), 4)
     );
-    // The cluster keeps this one: it must be the same on every node.
+    // The cluster stores this setting in its metadata, because it must be the same on every node.
     let chain = [
         "min.insync.replicas=2 (3)",
         "min.insync.replicas=2 (4)",
@@ -494,7 +493,7 @@ async fn groups_and_client_metrics_keep_their_configurations_through_a_restart()
     assert_eq!(list(&connection, 1, &[1]).await, ["UNSUPPORTED_VERSION"]);
 }
 
-/// Names and types of what has configurations, or the code.
+/// Returns the name and type of each resource that has configurations, or else the error code.
 async fn list(connection: &Connection, version: i16, kinds: &[i8]) -> Vec<String> {
     let request = m::ListConfigResourcesRequest {
         resource_types: kinds.to_vec(),
@@ -598,7 +597,8 @@ async fn batches_are_stored_in_the_codec_of_their_topic() {
     }
 }
 
-/// Produces to partition 0 in v9: code, words, and `index: words` of each record to blame.
+/// Produces to partition 0 with v9. Returns a line with the error code and message, then `index: message` for each
+/// rejected record.
 async fn refusal(connection: &Connection, topic: &str, records: bytes::Bytes) -> Vec<String> {
     let request = m::ProduceRequest {
         acks: -1,

@@ -50,7 +50,7 @@ impl Browser {
         .unwrap()
     }
 
-    /// Repeats a request while the cluster says that it is not ready for it.
+    /// Sends a request, and repeats it while the response is 503.
     fn call(&self, route: &str, body: &Value) -> (u16, Value) {
         let (method, path) = route.split_once(' ').unwrap();
         let deadline = std::time::Instant::now() + wire::READ_MAX;
@@ -75,7 +75,7 @@ impl Browser {
         self.ok(&format!("GET {path}"), Value::Null)
     }
 
-    /// The status and the error code.
+    /// Sends a request; returns the HTTP status and the error code.
     fn error(&self, route: &str, body: Value) -> String {
         let (status, value) = self.call(route, &body);
         format!("{status} {}", value["error"].as_str().unwrap_or("none"))
@@ -245,14 +245,14 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
             "resource_type": "TOPIC", "pattern_type": "LITERAL", "resource": "mine",
         })
     };
-    // The second is for another address than the browser's.
+    // The second ACL is for an address other than the browser's.
     let acls = json!({ "items": [acl("READ", "127.0.0.1"), acl("DELETE", "192.0.2.1")] });
     admin.ok("POST /acls", acls);
     admin.ok(
         "PUT /users?name=alice",
         json!({ "password": "alice-secret" }),
     );
-    // Each node leads one partition, and has the ACLs once it has passed an administrative request.
+    // Each node leads one partition. A node has the new ACLs once it has handled an administrative request.
     for (id, other) in cluster.running() {
         let browser = Browser::with_password(other, "alice", "alice-secret");
         assert_eq!(

@@ -15,7 +15,7 @@ fn start(dir: &tempfile::TempDir) -> Node {
     Node::start_with(dir.path(), &flags.split(' ').collect::<Vec<_>>())
 }
 
-/// Produces each value to its partition, with the value as its age in minutes.
+/// Produces one record for each (partition, age in minutes). The age is also the record's value.
 fn produce(node: &Node, topic: &str, records: &[(i32, u32)]) {
     let lines = records.iter().map(|(partition, age)| {
         let record =
@@ -89,7 +89,7 @@ fn the_newest_records_of_several_topics_are_printed_and_old_ones_trimmed() {
     );
 }
 
-/// A member that runs until it is stopped.
+/// A `chronik consume` process in a group, which runs until it is stopped.
 struct Member(Child, Lines<BufReader<ChildStdout>>);
 
 impl Member {
@@ -170,7 +170,7 @@ fn a_reader_that_is_slower_than_the_timeout_receives_everything_and_the_member_c
     node.run("produce orders --json", &record.to_string());
     let mut member = Member::start(&node, "--from-beginning --count=1 --timeout=10s");
     assert_eq!(member.next(), "first line");
-    // Longer than the timeout, and than the session.
+    // Sleeps longer than the command's timeout and the group's session timeout.
     std::thread::sleep(Duration::from_secs(17));
     assert!(member.next() == larger_than_a_pipe);
     assert_eq!(ended(&mut member.0), Some(0));

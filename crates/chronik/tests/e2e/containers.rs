@@ -1,4 +1,4 @@
-//! What containers and small machines are like: sandboxes, overlay filesystems, little memory.
+//! The conditions of containers and small machines: sandboxes, overlay filesystems and little memory.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -37,7 +37,7 @@ fn a_checkpoint_of_many_partitions_needs_neither_sync_file_range_nor_syncfs() {
         let dir = data_dir();
         let trace = dir.path().join("trace");
         let mut launcher = Launcher::new(BINARY, dir.path().join("data"));
-        // With -D the node, not strace, is the child that gets our signals.
+        // With -D, the node rather than strace is the child process, so it gets the test's signals.
         launcher.wrapper([
             "strace",
             "-Df",
@@ -54,7 +54,7 @@ fn a_checkpoint_of_many_partitions_needs_neither_sync_file_range_nor_syncfs() {
     }
 }
 
-/// gVisor returns ENOSYS for a call that it lacks, and a seccomp profile often EPERM.
+/// gVisor returns ENOSYS for a system call that it lacks, and a seccomp profile often returns EPERM.
 #[tokio::test]
 async fn a_node_needs_none_of_the_optional_system_calls() {
     const OPTIONAL: &str = "fallocate,fadvise64,preadv2,sendfile,mincore,flock,statx,statfs,\
@@ -80,7 +80,7 @@ async fn a_node_needs_none_of_the_optional_system_calls() {
         if written.is_empty() {
             create_topic(&connection, "t", &[]).await;
         }
-        // Large enough for a zero-copy read.
+        // The value is large enough for a zero-copy read.
         let value = vec![b'.'; 500_000];
         let appended = produce(&connection, "t", batch(Codec::None, &value)).await;
         let (code, offset) = appended.unwrap();
@@ -104,7 +104,7 @@ fn the_highest_zstd_level_takes_little_memory_for_a_small_record() {
     assert!(grown < 32 << 10, "{grown} KiB");
 }
 
-/// The budget is what a cgroup of 128 MiB gives by default.
+/// The memory budget is the default for a cgroup of 128 MiB.
 #[tokio::test]
 async fn producers_and_consumers_of_many_partitions_keep_a_small_node_within_128_mib() {
     let dir = data_dir();
@@ -128,7 +128,7 @@ async fn producers_and_consumers_of_many_partitions_keep_a_small_node_within_128
         });
     }
     clients.join_all().await;
-    // The executable of a release build takes the rest.
+    // The remaining 16 MiB are left for the executable of a release build.
     let peak = node.peak_memory_kib();
     assert!(peak < 112 << 10, "{peak} KiB");
 }
@@ -152,7 +152,7 @@ fn a_data_directory_on_overlayfs_is_warned_about() {
     run(Command::new("mkdir")
         .args(["lower", "upper", "work", "merged"])
         .current_dir(dir.path()));
-    // The mount lives in a namespace of the node's own, and goes with it.
+    // The mount is in the node's own mount namespace, so it disappears when the node exits.
     let script = "cd \"$0\" && mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work none merged && exec \"$@\"";
     let mut launcher = Launcher::new(BINARY, dir.path().join("merged/data"));
     launcher.wrapper([

@@ -1,4 +1,4 @@
-//! `chronik start --dev --demo`, and a node that ends with its standard input.
+//! `chronik start --dev --demo`, and a node that exits when its standard input closes.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -58,7 +58,7 @@ fn the_demo_has_live_orders_a_lagging_group_and_a_table_and_leaves_nothing() {
         "{tables}"
     );
 
-    // `wait` closes its input.
+    // `wait` closes the node's standard input, which stops it.
     assert!(node.wait().unwrap().success());
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }

@@ -1,4 +1,5 @@
-//! The densest requests of every API and version are served: no limit on decoding refuses them.
+//! The densest requests (the most array elements per byte) of every API and version are served, without hitting a
+//! decoding limit.
 //!
 //! The requests are built from the schema, so a new API or field is covered without a change here.
 
@@ -12,7 +13,8 @@ use crate::node::{Node, data_dir};
 use crate::wire::{batch, connect, frame, header, produce_request, recent};
 
 const SCHEMA: &str = include_str!("../../../chronik-protocol/schema/messages.txt");
-/// Enough that the fixed part of an allowance does not hide a wrong ratio.
+/// The length of the long array. It is large enough that the fixed part of the decoder's allowance cannot hide a wrong
+/// ratio.
 const ELEMENTS: usize = 1_000;
 
 /// A line of the schema, with the lines that are indented below it.
@@ -53,15 +55,15 @@ struct Writer<'a> {
     message: &'a Line,
     version: i16,
     is_flexible: bool,
-    /// The arrays from the message down to the long one.
+    /// The nested arrays that lead from the message to the long array.
     path: &'a [&'a Line],
-    /// The length of the arrays within the long one's elements.
+    /// The length of the arrays within the long array's elements.
     nested: usize,
     bytes: Vec<u8>,
 }
 
 impl<'a> Writer<'a> {
-    /// The fields of a message or of an array's element that this version has, without tagged ones.
+    /// Returns the untagged fields that a message or an array element has in this version.
     fn fields(&self, parent: &'a Line) -> Vec<&'a Line> {
         let name = parent.words[1].trim_start_matches("[]");
         let mut shared = self.message.children.iter();
@@ -129,7 +131,7 @@ impl<'a> Writer<'a> {
             "uuid" => self.bytes.extend([0; 16]),
             "string" => self.length(0, 2),
             "bytes" => self.length(0, 4),
-            // As long as the header of a batch.
+            // The records are as long as a batch header.
             "records" => {
                 self.length(61, 4);
                 self.bytes.extend([0; 61]);
@@ -140,7 +142,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// For each array of a request, frames in which that array is long, each with a description.
+/// For each array of a request, returns frames in which that array is long, each with a description.
 fn dense_frames(message: &Line, key: i16, version: i16) -> Vec<(String, Vec<u8>)> {
     let is_flexible = includes(message.option("flexible=").unwrap(), version);
     let start = [
@@ -159,7 +161,7 @@ fn dense_frames(message: &Line, key: i16, version: i16) -> Vec<(String, Vec<u8>)
     let paths = writer(&[], 0).arrays(message);
     let mut frames = Vec::new();
     for path in &paths {
-        // No producer sends a topic without a batch.
+        // Nested arrays are never empty in Produce (key 0), because no producer sends a topic without a batch.
         let least = usize::from(key == 0);
         for nested in least..=1 {
             let mut writer = writer(path, nested);

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::node::{BINARY, Node, Reserved, data_dir, ended};
 
-/// Runs `chronik health` with the node's variable; returns the exit code and both outputs.
+/// Runs `chronik health` with `CHRONIK_HTTP_LISTENER` set to `http`; returns the exit code and all output.
 fn health(http: &str, flags: &[&str]) -> (Option<i32>, String) {
     let mut command = Command::new(BINARY);
     command.arg("health").args(flags);

@@ -1,5 +1,5 @@
-//! A disk that is full, one that hangs, and one that cannot be written, on a small filesystem of the
-//! test's own; and one that has lost a folder.
+//! Disks that are full, hang or are read-only, each on a small filesystem that the test mounts, and a data directory
+//! that has lost a folder.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +15,7 @@ use crate::wire::{batch, create_topic, delete_request, deleted, produce, read_al
 const STORAGE_ERROR: i16 = ErrorCode::KafkaStorageError.code();
 
 impl Filesystem {
-    /// A node with its data on it, and small files so that the disk is full early.
+    /// Starts a node with its data on this filesystem, and with small journal files so that the disk fills quickly.
     fn start(&self, settings: &str) -> Node {
         let file = self.path().with_file_name("chronik.toml");
         std::fs::write(&file, format!("{SMALL_FILES}{settings}\n")).unwrap();
@@ -29,7 +29,8 @@ fn value(number: usize) -> Vec<u8> {
     value
 }
 
-/// Produces until it fails; what was acknowledged, and how it ended.
+/// Produces until a write fails, and adds the acknowledged records to `acknowledged`. Returns the error code, or `None`
+/// if the connection closed.
 async fn produce_until_failure(
     connection: &Connection,
     acknowledged: &mut Vec<(i64, Vec<u8>)>,
@@ -70,7 +71,7 @@ async fn below_its_reserve_produce_is_refused_reads_go_on_and_freed_space_heals(
     let end = produce_until_failure(&connection, &mut acknowledged, 1).await;
     assert_eq!(end, Some(STORAGE_ERROR));
     assert_eq!(read_all(&connection, "full").await, acknowledged);
-    // Metadata is what the reserve is kept for.
+    // Metadata writes still succeed, because the reserve is kept for them.
     create_topic(&connection, "made-while-full", &[]).await;
     disk.free();
     node.wait_for_line("event=\"disk_freed\"");
@@ -82,8 +83,8 @@ async fn below_its_reserve_produce_is_refused_reads_go_on_and_freed_space_heals(
     assert_eq!(node.terminate(), Some(0));
 }
 
-/// Without a reserve the disk is full in the middle of a write. The write is refused, or the node
-/// ends because its journal cannot go on; either way nothing acknowledged is lost.
+/// Without a reserve, the disk fills up in the middle of a write. Either the write is refused, or the node exits
+/// because its journal cannot continue. No acknowledged record is lost in either case.
 #[tokio::test]
 async fn a_disk_filled_to_its_last_byte_loses_nothing_that_was_acknowledged() {
     let Some(disk) = Filesystem::new("a disk without a free byte") else {
@@ -119,7 +120,7 @@ async fn a_deletion_is_answered_while_the_disk_hangs_and_told_once_it_is_durable
     assert_eq!(written, Some((0, 0)));
     let request = delete_request(&[("t", 0)], 0);
     let frozen = disk.freeze();
-    // Not even who asks again is told of success.
+    // A retry must not report success either, because the deletion is not durable yet.
     for _ in 0..2 {
         let response = connection.call(&request, 2).await.unwrap();
         let timed_out = (ErrorCode::RequestTimedOut.code(), -1);
@@ -174,7 +175,7 @@ async fn partitions_without_their_journal_or_metadata_are_refused_and_left_alone
         assert_eq!(node.terminate(), Some(0));
 
         std::fs::rename(data.join(part), &aside).unwrap();
-        // What the first start leaves behind does not deceive the second.
+        // The second start must be refused too, despite the files that the first one leaves behind.
         for _ in 0..2 {
             let node = Node::spawn("127.0.0.1:0", &data, &[]);
             let line = node.wait_for_line("Move the data directory aside");

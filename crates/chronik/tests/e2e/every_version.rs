@@ -1,7 +1,7 @@
-//! Every advertised (API, version) is asked for on the wire and answered in that version.
+//! Sends a request in every advertised version of every API, and expects a response in that version.
 //!
-//! Holds the advertised table and the handlers together: a field that a version does not have
-//! would end the connection instead of being answered.
+//! This keeps the advertised versions and the handlers consistent: a handler that sets a field that the version lacks
+//! would close the connection instead of responding.
 
 mod kafka_4;
 
@@ -13,7 +13,7 @@ use crate::node::{Node, data_dir};
 
 const TOPIC: &str = "every-version";
 
-/// Asks in every version that is advertised and that the request has.
+/// Sends the request in every advertised version.
 async fn ask_all<R: Request + 'static>(
     connection: &Connection,
     advertised: &[(i16, i16, i16)],
@@ -259,7 +259,7 @@ async fn every_advertised_version_is_answered() {
         timeout_ms: 10_000,
     })
     .await;
-    // No time: the error that all share is told in the form of every version.
+    // A timeout of 0 causes a top-level error, which every version must be able to encode.
     ask_all(c, a, &mut Vec::new(), |_| m::ElectLeadersRequest {
         timeout_ms: 0,
         ..Default::default()
@@ -367,7 +367,7 @@ async fn every_advertised_version_is_answered() {
     assert_eq!(asked, keys, "an advertised API is not asked for here");
 }
 
-/// The APIs of consumer groups, each version with a group of its own where it changes one.
+/// Calls the consumer group APIs. Where a request changes a group, each version uses its own group.
 async fn ask_groups(
     c: &Connection,
     a: &[(i16, i16, i16)],
@@ -386,7 +386,8 @@ async fn ask_groups(
     .await;
     ask_all(c, a, asked, |version| m::JoinGroupRequest {
         group_id: format!("g-{version}").into(),
-        // Refused, in the form of every version: a join is answered only once others had time.
+        // This invalid timeout gets the join refused at once in every version. A valid join would wait for other
+        // members.
         session_timeout_ms: 1,
         protocol_type: "consumer".into(),
         ..Default::default()
@@ -588,7 +589,7 @@ async fn topic_id(connection: &Connection) -> chronik_types::Uuid {
     response.topics[0].topic_id
 }
 
-/// Null where Kafka 4.3.1 sends null and empty where it sends that: clients print what is there.
+/// The error message is null or empty exactly as in Kafka 4.3.1, because clients print it.
 #[tokio::test]
 async fn what_went_well_has_kafkas_error_message() {
     let dir = data_dir();

@@ -1,4 +1,4 @@
-//! Gives a node another wall clock with `libfaketime`, which leaves its monotonic clock alone.
+//! Shifts a node's wall clock with `libfaketime`, which leaves its monotonic clock alone.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use crate::filesystem::skip;
 pub(crate) struct Faketime(PathBuf);
 
 impl Faketime {
-    /// Looks where Debian has it. Without it, and outside of CI, the test says so by name and passes.
+    /// Finds the library at Debian's path. Outside CI, if it is missing, the test is reported as skipped and passes.
     pub(crate) fn find(test: &str) -> Option<Self> {
         let folders = std::fs::read_dir("/usr/lib")
             .into_iter()
@@ -27,13 +27,13 @@ impl Faketime {
         library.map(Self)
     }
 
-    /// Makes the clock of the launcher's next processes wrong by so many seconds.
+    /// Shifts the wall clock of the launcher's next processes by this many seconds.
     pub(crate) fn shift(&self, launcher: &mut Launcher, seconds: i64) {
         launcher.envs([
             ("LD_PRELOAD", self.0.display().to_string()),
             ("FAKETIME", format!("{seconds:+}")),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
-            // A process that is killed would leave its shared memory behind.
+            // Shared memory is disabled, because a killed process would leave it behind.
             ("FAKETIME_DISABLE_SHM", "1".to_owned()),
         ]);
     }

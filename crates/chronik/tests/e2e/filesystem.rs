@@ -1,5 +1,5 @@
-//! A small filesystem of a test's own, in a file: it can be full, read-only, stand still, or lose its
-//! power.
+//! A small filesystem in an image file, private to one test. It can be filled, made read-only, frozen, or put through a
+//! power cut.
 //!
 //! A test is skipped, with its reason, if this user cannot mount.
 
@@ -12,13 +12,12 @@ use crate::node::data_dir;
 
 pub(crate) const MIB: u64 = 1 << 20;
 
-/// Settings with which a node finds room on it, and fills it early.
+/// Settings for a small journal, so that a node fits on such a filesystem and fills it quickly.
 pub(crate) const SMALL_FILES: &str =
     "\"chronik.journal.file.bytes\" = 2097152\n\"chronik.journal.files.max\" = 4\n";
 
-/// With these options the kernel writes by itself only every ten minutes: what is on the disk was
-/// synced.
-/// XFS has no such option, and waits 30 seconds.
+/// Returns mount options with which the kernel commits on its own only every ten minutes, so that only synced data is
+/// on the disk. XFS has no such option, and waits 30 seconds.
 fn unhurried() -> &'static str {
     if Kind::under_test() == Kind::Xfs {
         "loop"
@@ -83,7 +82,7 @@ pub(crate) fn has_program(test: &str, program: &str) -> bool {
 enum Kind {
     Ext4,
     Xfs,
-    /// Through FUSE.
+    /// exFAT, mounted through FUSE.
     Exfat,
 }
 
@@ -106,19 +105,19 @@ pub(crate) fn run(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {error}");
 }
 
-/// ext4 or XFS of 64 MiB unless stated otherwise, unmounted when dropped.
+/// A mounted filesystem, which is unmounted when dropped. It is ext4 or XFS of 64 MiB unless stated otherwise.
 pub(crate) struct Filesystem {
-    /// Where the image and the mount point are.
+    /// The directory with the image and the mount point.
     dir: tempfile::TempDir,
 }
 
 impl Filesystem {
-    /// None where this user may not mount.
+    /// Mounts a filesystem of 64 MiB. Returns `None` if this user cannot mount.
     pub(crate) fn new(test: &str) -> Option<Self> {
         Self::sized(test, 64 * MIB)
     }
 
-    /// The same with a size of the caller's.
+    /// Like [`Self::new`], with the given size.
     pub(crate) fn sized(test: &str, bytes: u64) -> Option<Self> {
         Self::mounted(test, Kind::under_test(), "loop", bytes)
     }
@@ -127,18 +126,18 @@ impl Filesystem {
         Self::mounted(test, Kind::Xfs, "loop", bytes)
     }
 
-    /// One that ignores case, and that `syncfs` does not reach.
+    /// Mounts exFAT, which ignores case and is not flushed by `syncfs`.
     pub(crate) fn exfat(test: &str) -> Option<Self> {
         has_program(test, "mount.exfat-fuse")
             .then(|| Self::mounted(test, Kind::Exfat, "loop", 256 * MIB))?
     }
 
-    /// A tmpfs; none where this user may not mount.
+    /// Mounts a tmpfs. Returns `None` if this user cannot mount.
     pub(crate) fn tmpfs(test: &str, bytes: u64) -> Option<Self> {
         Self::in_memory(test, "tmpfs", &format!("size={bytes}"))
     }
 
-    /// A ramfs, which refuses `O_DIRECT`; none where this user may not mount.
+    /// Mounts a ramfs, which refuses `O_DIRECT`. Returns `None` if this user cannot mount.
     pub(crate) fn ramfs(test: &str) -> Option<Self> {
         Self::in_memory(test, "ramfs", "defaults")
     }
@@ -155,7 +154,7 @@ impl Filesystem {
         Some(filesystem)
     }
 
-    /// One whose power can be cut; none where this user may not mount.
+    /// Mounts a filesystem on which a power cut can be simulated. Returns `None` if this user cannot mount.
     pub(crate) fn with_power(test: &str) -> Option<Self> {
         Self::mounted(test, Kind::under_test(), unhurried(), 64 * MIB)
     }
@@ -163,7 +162,7 @@ impl Filesystem {
     fn mounted(test: &str, kind: Kind, options: &str, bytes: u64) -> Option<Self> {
         let (name, mkfs, flags): (_, _, &[_]) = match kind {
             Kind::Ext4 => ("ext4", "mkfs.ext4", &["-q", "-m", "0"]),
-            // A size below 300 MiB needs this flag.
+            // A size below 300 MiB needs `--unsupported`.
             Kind::Xfs => ("xfs", "mkfs.xfs", &["-q", "--unsupported"]),
             Kind::Exfat => ("exfat-fuse", "mkfs.exfat", &[]),
         };
@@ -194,7 +193,7 @@ impl Filesystem {
         self.dir.path().join("mounted")
     }
 
-    /// For a node's data.
+    /// The path for a node's data directory.
     pub(crate) fn data(&self) -> PathBuf {
         self.path().join("data")
     }
@@ -208,12 +207,12 @@ impl Filesystem {
         self.path().join("ballast")
     }
 
-    /// Fills it until `left` bytes are free.
+    /// Fills the filesystem until `left` bytes are free.
     pub(crate) fn fill_but(&self, left: u64) {
         let file = std::fs::File::create(self.ballast()).unwrap();
         assert!(self.space().0 >= left, "the volume is already fuller");
         let (flags, mut taken) = (rustix::fs::FallocateFlags::empty(), 0);
-        // A running node takes space too, so each small step measures again.
+        // A running node uses space too, so the free space is measured again after each small step.
         while let excess @ 1.. = self.space().0.saturating_sub(left) {
             let step = excess.min(MIB);
             rustix::fs::fallocate(&file, flags, taken, step).unwrap();
@@ -232,7 +231,7 @@ impl Filesystem {
         }
     }
 
-    /// Free bytes, and all bytes.
+    /// Returns the free and the total bytes.
     pub(crate) fn space(&self) -> (u64, u64) {
         let space = rustix::fs::statvfs(self.path()).unwrap();
         let block = space.f_frsize;
@@ -243,8 +242,8 @@ impl Filesystem {
         std::fs::remove_file(self.ballast()).unwrap();
     }
 
-    /// Keeps what a power cut would leave now: what was synced, and not what is in memory alone. All
-    /// who write here stand still.
+    /// Copies the image as a power cut would leave it now, with synced data only. All processes that write to the
+    /// filesystem must be paused.
     pub(crate) fn copy(&self) {
         std::fs::write(self.unsynced(), "in memory alone").unwrap();
         run(Command::new("cp")
@@ -252,7 +251,7 @@ impl Filesystem {
             .args([self.image(), self.image().with_extension("copy")]));
     }
 
-    /// Goes on with what [`Self::copy`] has kept. Nobody has a file open here any more.
+    /// Remounts the filesystem from the image that [`Self::copy`] saved. No process may have a file open on it.
     pub(crate) fn go_on_from_the_copy(&self) {
         run(Command::new("umount").arg(self.path()));
         std::fs::rename(self.image().with_extension("copy"), self.image()).unwrap();
@@ -261,12 +260,12 @@ impl Filesystem {
         assert!(kept.is_empty(), "a power cut without a loss proves nothing");
     }
 
-    /// What nobody syncs.
+    /// The path of a file that is never synced, so that a power cut must lose its contents.
     fn unsynced(&self) -> PathBuf {
         self.path().join("unsynced")
     }
 
-    /// Writes and syncs hang until what is returned is dropped.
+    /// Makes writes and syncs hang until the returned guard is dropped.
     pub(crate) fn freeze(&self) -> Frozen {
         run(Command::new("fsfreeze").arg("-f").arg(self.path()));
         Frozen(self.path())
@@ -275,17 +274,17 @@ impl Filesystem {
 
 impl Drop for Filesystem {
     fn drop(&mut self) {
-        // Lazily: a node that a failing test leaves behind may still hold it.
+        // The unmount is lazy, because a node that a failed test left behind may still use the filesystem.
         let _ = Command::new("umount").arg("-l").arg(self.path()).status();
     }
 }
 
-/// A filesystem that stands still.
+/// A guard that thaws a frozen filesystem when dropped.
 pub(crate) struct Frozen(PathBuf);
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        // A process that hangs in a write cannot even be killed before.
+        // Until the thaw, a process that hangs in a write cannot even be killed.
         let _ = Command::new("fsfreeze").arg("-u").arg(&self.0).status();
     }
 }

@@ -1,5 +1,5 @@
-//! Consumer groups over the wire: what survives a `kill -9`, what a stranger may not do, and what
-//! is to be seen.
+//! Consumer groups over the wire: what survives a `kill -9`, which requests of non-members are refused, and what an
+//! operator can observe.
 
 mod command;
 mod consumer_protocol;
@@ -18,7 +18,7 @@ use crate::wire::{batch, create_topic, produce};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// A node whose groups do not wait for further members, and whose sessions may be short.
+/// Starts a node that has no initial rebalance delay and allows short session timeouts.
 fn start(dir: &tempfile::TempDir) -> Node {
     let file = dir.path().join("chronik.toml");
     let settings = "[group]\ninitial.rebalance.delay.ms = 0\nmin.session.timeout.ms = 100\n";
@@ -35,7 +35,7 @@ pub(crate) async fn connect(node: &Node) -> Connection {
     connection
 }
 
-/// Finds the coordinator, which makes its topic if need be.
+/// Sends FindCoordinator, which creates `__consumer_offsets` if necessary.
 async fn find(connection: &Connection) {
     let request = m::FindCoordinatorRequest {
         coordinator_keys: vec!["any".into()],
@@ -49,7 +49,7 @@ fn name(code: i16) -> &'static str {
     ErrorCode::from_code(code).map_or("?", ErrorCode::name)
 }
 
-/// Who commits: nobody, or a member of a generation.
+/// The sender of a commit or heartbeat: a member of a generation, or [`NO_MEMBER`].
 #[derive(Clone, Copy)]
 struct As<'a> {
     generation: i32,
@@ -122,12 +122,12 @@ fn join_request(group: &str, member: &str, metadata: Bytes) -> m::JoinGroupReque
     }
 }
 
-/// Joins as the only member and assigns nothing to itself; its id and generation.
+/// Joins as the only member, with an empty assignment. Returns the member id and the generation.
 pub(crate) async fn join_alone(connection: &Connection, group: &str) -> (String, i32) {
     join_and_take(connection, group, Bytes::new()).await
 }
 
-/// Joins as the only member and assigns this to itself; its id and generation.
+/// Joins as the only member, and gives itself `assignment`. Returns the member id and the generation.
 async fn join_and_take(connection: &Connection, group: &str, assignment: Bytes) -> (String, i32) {
     let first = join_request(group, "", Bytes::new());
     let asked = connection.call(&first, 9).await.unwrap();
@@ -222,7 +222,7 @@ async fn who_is_not_of_the_generation_commits_nothing() {
     assert_eq!(no_group, "GROUP_ID_NOT_FOUND");
     let no_topic = commit(&connection, "g", of(generation, &member), "no-topic", 3).await;
     assert_eq!(no_topic, "UNKNOWN_TOPIC_OR_PARTITION");
-    // An offset beyond the log is the client's own business, as in Kafka.
+    // An offset beyond the end of the log is accepted, as in Kafka.
     let beyond = commit(&connection, "g", of(generation, &member), "fenced", 1 << 40).await;
     assert_eq!(beyond, "NONE");
     assert_eq!(committed(&connection, "g", "fenced").await, 1 << 40);
@@ -249,7 +249,7 @@ async fn any_group_name_and_a_megabyte_of_metadata_are_taken_or_refused_and_noth
     let joined = connection.call(&joined, 9).await.unwrap();
     assert_eq!(name(joined.error_code), "NONE");
     assert_eq!(joined.members[0].metadata, blob);
-    // An assignment that no record can hold is not stored, and the group is asked to try again.
+    // An assignment that is too large for a record is not stored, and the error makes the group retry.
     let sync = m::SyncGroupRequest {
         group_id: "blob".into(),
         generation_id: joined.generation_id,
@@ -277,7 +277,7 @@ async fn a_member_that_goes_silent_is_removed_and_the_events_say_so() {
     joining.rebalance_timeout_ms = 150;
     let joined = connection.call(&joining, 9).await.unwrap();
     assert_eq!(name(joined.error_code), "NONE");
-    // It never syncs. Another one joins, and the group goes on without the first.
+    // The first member never sends SyncGroup. A second one joins, and the group continues without the first.
     let (second, generation) = join_alone(&connection, "silent").await;
     assert!(generation > joined.generation_id);
     let who = As {
@@ -323,7 +323,7 @@ async fn the_log_tells_who_deleted_which_groups() {
     assert_eq!(refused.count(), 1, "{response:?}");
     let line = node.wait_for_line("event=\"group_deleted\"");
     assert!(line.contains("peer=127.0.0.1:"), "{line}");
-    // In the order of the shards that keep them.
+    // The order depends on the shards that own the groups.
     let both = ["groups=\"a,b\"", "groups=\"b,a\""];
     assert!(both.iter().any(|groups| line.contains(groups)), "{line}");
 }
@@ -334,7 +334,7 @@ async fn a_record_that_cannot_be_read_is_passed_over_and_counted() {
     let node = start(&dir);
     let connection = connect(&node).await;
     create_topic(&connection, "t", &[]).await;
-    // Only what calls itself Kafka's administration may write there, as with Kafka.
+    // As in Kafka, only the client id `__admin_client` may write to the offsets topic.
     let garbage = batch(Codec::None, b"no key");
     let refused = produce(&connection, OFFSETS_TOPIC, garbage).await.unwrap();
     assert_eq!(name(refused.0), "INVALID_TOPIC_EXCEPTION");
@@ -345,7 +345,7 @@ async fn a_record_that_cannot_be_read_is_passed_over_and_counted() {
     let admin = Connection::connect_with(&node.kafka, options)
         .await
         .unwrap();
-    // "a" is kept in partition 47 of 50; what is unreadable goes before its offset and after.
+    // Group "a" is in partition 47 of 50. Unreadable records are written both before and after its first commit.
     let garbage = [
         (&b"\x00\x63"[..], &b"unknown type"[..]),
         (b"\x00\x01\x00\x09cut", b"malformed key"),
@@ -402,13 +402,12 @@ async fn offsets_of_a_deleted_topic_go_with_it() {
     };
     let deleted = connection.call(&delete, 5).await.unwrap();
     assert_eq!(deleted.responses[0].error_code, 0);
-    // Shards are told in the order of the metadata log: what is asked after this comes later.
+    // No wait is needed: shards get metadata changes in log order, so a later request is handled after the deletion.
     assert_eq!(committed(&connection, "g", "short-lived").await, -1);
     assert_eq!(committed(&connection, "g", "other").await, 3);
 }
 
-/// One is given an id and gives it back unused. With its next one it joins, and leaves the generation in
-/// which it is then.
+/// Gets a member id and leaves without joining. Then gets another id, joins, and leaves that generation.
 async fn come_and_go(connection: Connection) {
     let metadata = Bytes::from_static(&[1; 2000]);
     for joins in [false, true] {
@@ -433,15 +432,15 @@ async fn come_and_go(connection: Connection) {
     }
 }
 
-/// All of them join, a hundred at a time: what a group keeps for them stays bounded, another group goes
-/// on, and nothing is left that could not be deleted.
+/// The members join a hundred at a time. The group's memory stays bounded, another group keeps working, and the group
+/// can be deleted afterwards.
 #[tokio::test]
 async fn ten_thousand_members_that_come_and_go_leave_nothing_behind() {
     let dir = data_dir();
     let node = start(&dir);
     let connection = connect(&node).await;
     create_topic(&connection, "t", &[]).await;
-    // A JoinGroup that waits for others holds up its connection.
+    // Each concurrent member needs its own connection, because a waiting JoinGroup blocks it.
     let mut clients = Vec::new();
     for _ in 0..100 {
         clients.push(Connection::connect(&node.kafka).await.unwrap());
@@ -465,7 +464,7 @@ async fn ten_thousand_members_that_come_and_go_leave_nothing_behind() {
     let are_empty = members.iter().all(|sample| sample.value == 0.0);
     assert!(members.len() == 2 && are_empty, "{members:?}");
     assert_eq!(node.metric("chronik_group_held_bytes"), 0.0);
-    // Only a group without members can be.
+    // The deletion succeeds only if no member is left.
     let delete = m::DeleteGroupsRequest {
         groups_names: vec!["crowd".into()],
     };

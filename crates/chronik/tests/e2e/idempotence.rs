@@ -9,7 +9,7 @@ use chronik_types::ErrorCode;
 use crate::node::{Node, data_dir};
 use crate::wire::{create_topic, produce, produce_request, read_all, recent};
 
-/// One record whose value is its sequence.
+/// Builds a batch with one record, whose value is its sequence number.
 fn sequenced(producer_id: i64, sequence: u8) -> Bytes {
     let mut builder = BatchBuilder::new(Codec::None).producer(ProducerStamp {
         producer_id,
@@ -82,7 +82,7 @@ async fn a_new_producer_gets_no_id_that_a_log_knows() {
     let node = Node::start(dir.path());
     let connection = Connection::connect(&node.kafka).await.unwrap();
     create_topic(&connection, "t", &[]).await;
-    // As after the metadata was put back to an older copy.
+    // The log knows producer id 0 but the metadata does not, as if the metadata had been restored from an older copy.
     assert_eq!(send(&connection, "t", 0, 0).await, ErrorCode::None);
     node.run("produce t", "new\n");
     assert_eq!(read_all(&connection, "t").await.len(), 2);

@@ -20,7 +20,7 @@ use crate::backup;
 use crate::node::{BINARY, Node, data_dir};
 use crate::registry::{self, Registry};
 
-/// The preview, and every release.
+/// The interface lists of the preview and of every release.
 const LISTS: [&str; 7] = [
     include_str!("../data/interfaces-67ca4b9.txt"),
     include_str!("../data/interfaces-58fd2c22.txt"),
@@ -31,7 +31,7 @@ const LISTS: [&str; 7] = [
     include_str!("../data/interfaces-d1b79259.txt"),
 ];
 
-/// What stands before the colon, and the words after it.
+/// A line of a list: the name before the colon, and the words after it.
 type Row = (&'static str, Vec<&'static str>);
 
 /// The rows of a section in all lists, in their order and without repetitions.
@@ -227,7 +227,7 @@ async fn every_json_key_route_metric_and_api_version_is_served() {
     let node = Node::start_with(&dir.path().join("data"), &no_delay);
     let create = "topic create t --config retention.ms=86400000";
     node.run(create, "");
-    // It fails this time, which gives the error counter a series.
+    // Creating the topic again fails, which gives the error counter a series.
     let again = node.command(&create.split(' ').collect::<Vec<_>>());
     assert_eq!(again.0, Some(1));
     node.run("produce t", "a\n");
@@ -361,7 +361,7 @@ fn every_json_key_and_metric_of_tables_is_served() {
     check_metrics("table metrics", &node);
 }
 
-/// The nodes of the other tests have no series of these metrics.
+/// These metrics are checked in the docs, because the nodes of the other tests have no series for them.
 #[test]
 fn every_other_metric_is_still_documented_with_its_labels() {
     let page = chronik_testkit::repository_file("docs/metrics.md");
@@ -374,7 +374,7 @@ fn every_other_metric_is_still_documented_with_its_labels() {
     }
 }
 
-/// `cargo xtask tidy` holds the page equal to the code.
+/// Checking the page is enough, because `cargo xtask tidy` checks that it matches the code.
 #[test]
 fn every_log_event_keeps_its_name_and_fields() {
     let page = chronik_testkit::repository_file("docs/log-events.md");
@@ -388,7 +388,7 @@ fn every_log_event_keeps_its_name_and_fields() {
     }
 }
 
-/// (module path, source) of every Rust file below `folder`.
+/// Collects the module path and the source of every Rust file below `folder`.
 fn modules(folder: &Path, module: &str, found: &mut Vec<(String, String)>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

@@ -45,7 +45,7 @@ async fn the_journal_moves_with_its_setting_and_keeps_what_only_it_holds() {
             assert_eq!(entries, usize::from(place == Some(dir)), "start {offset}");
         }
     }
-    // As if the device were not mounted.
+    // Removes the journal directory, as if its device were not mounted.
     let mount_point = first.path().to_owned();
     drop(first);
     let node = spawn(data.path(), Some(&mount_point));
@@ -53,7 +53,7 @@ async fn the_journal_moves_with_its_setting_and_keeps_what_only_it_holds() {
     assert_ne!(node.ended(), Some(0));
 }
 
-/// Writes 6 MB through the journal and kills the node; then checks what the next one has recovered.
+/// Writes 6 MB through the journal, kills the node, and checks that a restart recovers all records.
 async fn write_and_recover(data: &Path, while_running: impl Fn()) {
     const COUNT: i64 = 100;
     let value = |number: i64| vec![number as u8; 60_000];
@@ -80,7 +80,7 @@ async fn the_journal_takes_no_page_cache_under_load_or_after_a_recovery() {
     };
     let cached_pages = || {
         let files = std::fs::read_dir(disk.data().join("journal")).unwrap();
-        // A file may be replaced meanwhile.
+        // A file that cannot be opened is skipped, because the node may have just replaced it.
         let files =
             files.filter_map(|it| RealDisk::new().open(&it.ok()?.path(), OpenMode::Read).ok());
         let counts = files.map(|file| {
@@ -90,7 +90,7 @@ async fn the_journal_takes_no_page_cache_under_load_or_after_a_recovery() {
         counts.sum::<usize>()
     };
     write_and_recover(&disk.data(), || {
-        // A new file is in the cache while it is filled.
+        // This polls, because a new journal file is in the page cache while it is being filled.
         let deadline = Instant::now() + Duration::from_secs(60);
         while let count @ 1.. = cached_pages() {
             assert!(Instant::now() < deadline, "{count} pages stay cached");

@@ -1,4 +1,4 @@
-//! Numbered records of 1 KB, written and read by librdkafka with its defaults. It checks no CRC.
+//! Writes and reads numbered records of 1 KB with librdkafka's default settings, which do not check CRCs.
 
 use std::io::Write as _;
 use std::ops::Range;
@@ -20,7 +20,7 @@ fn kcat(bootstrap: &str, topic: &str) -> Command {
     command
 }
 
-/// Returns once all are acknowledged. Each record's key is its number.
+/// Produces the records, and returns once all are acknowledged. Each record's key is its number.
 #[track_caller]
 pub(crate) fn produce(bootstrap: &str, topic: &str, numbers: Range<usize>, per_batch: usize) {
     let mut command = kcat(bootstrap, topic);

@@ -1,4 +1,4 @@
-//! `kill -9` under load: what was acknowledged is there afterwards, once and in order (I1, I7).
+//! `kill -9` under load: every acknowledged record is stored afterwards, once and in order (I1, I7).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -91,7 +91,7 @@ async fn create_topic(connection: &Connection) {
             name: TOPIC.into(),
             num_partitions: PARTITIONS,
             replication_factor: -1,
-            // The records are old.
+            // Disables retention by time, so that no record expires.
             configs: vec![m::create_topics_request::CreatableTopicConfig {
                 name: "retention.ms".into(),
                 value: Some("-1".into()),
@@ -105,13 +105,13 @@ async fn create_topic(connection: &Connection) {
     assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0]);
 }
 
-/// One idempotent producer: batches of a partition in order, one in flight per partition.
+/// An idempotent producer that sends each partition's batches in order, one at a time.
 struct Producer {
     id: i64,
     next_sequence: Vec<i32>,
-    /// Acknowledged (partition, base offset, values).
+    /// The partition, base offset and values of each acknowledged batch.
     acknowledged: Vec<(i32, i64, Vec<String>)>,
-    /// Sent without an answer: to be sent again, unchanged.
+    /// For each partition, the batch that got no response and must be resent unchanged.
     in_doubt: Vec<Option<(i32, Vec<String>)>>,
     written: usize,
 }
@@ -133,7 +133,7 @@ impl Producer {
         }
     }
 
-    /// Writes to one partition; false once the connection is gone.
+    /// Writes a batch to one partition. Returns false if the connection is closed.
     async fn write(&mut self, connection: &Connection, partition: i32) -> bool {
         let index = partition as usize;
         let (sequence, values) = self.in_doubt[index].take().unwrap_or_else(|| {
@@ -175,7 +175,7 @@ async fn acknowledged_records_survive_kill_nine_once_and_in_order() {
     let mut producer = Producer::new(&connection).await;
     let mut connection = connection;
     for round in 0..ROUNDS {
-        // A count and not a time sets the load, so that a busy machine gets all of it.
+        // The load is a number of writes rather than a duration, so that a busy machine does not write less.
         for partition in (0..PARTITIONS).cycle().take(WRITES_BEFORE_KILL) {
             assert!(producer.write(&connection, partition).await);
         }

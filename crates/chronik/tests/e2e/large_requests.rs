@@ -24,7 +24,7 @@ async fn start(dir: &tempfile::TempDir, budget_mib: usize) -> (Node, Connection)
     (node, connection)
 }
 
-/// A quarter of the default budget, and so a quarter of Kafka's 100 MiB.
+/// The node has a quarter of the default memory budget, so its request size limit is a quarter of Kafka's 100 MiB.
 #[tokio::test]
 async fn requests_of_any_api_are_served_up_to_the_size_limit() {
     const SIZE: usize = (25 << 20) - 1000;

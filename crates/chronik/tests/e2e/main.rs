@@ -1,4 +1,4 @@
-//! The built binary as a process: started, asked over sockets, killed.
+//! End-to-end tests, which start the built binary, send it requests over sockets, and kill it.
 
 mod acls;
 mod addresses;

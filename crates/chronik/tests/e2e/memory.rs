@@ -1,4 +1,4 @@
-//! Memory returns when clients are done, and a node at its connection limit still serves its operator.
+//! Memory is freed when clients are done, and a node at its connection limit still serves its operator.
 
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use crate::wire::{READ_MAX, batch, connect, fetch_partitions, frame, header, pro
 const PARTITIONS: i32 = 500;
 
 /// Creates, uses and deletes a topic, groups, ACLs, quotas, connections and fetch sessions. The names are long, so that
-/// a leaked one shows.
+/// leaking one is measurable.
 async fn churn(node: &Node, round: usize) {
     let topic = format!("t{round}");
     node.run(&format!("topic create {topic} -p {PARTITIONS}"), "");
@@ -109,7 +109,7 @@ async fn memory_returns_after_clients_have_deleted_what_they_created() {
     }
     let deadline = Instant::now() + READ_MAX;
     let per_partition = || (heap() - before) / f64::from(PARTITIONS) / ROUNDS as f64;
-    // The metadata log keeps its latest entries in memory.
+    // Some growth is allowed, because the metadata log keeps its latest entries in memory.
     while per_partition() > 600.0 {
         assert!(
             Instant::now() < deadline,
@@ -123,7 +123,7 @@ async fn memory_returns_after_clients_have_deleted_what_they_created() {
 #[test]
 fn beyond_the_connection_limit_an_operator_is_served_and_an_application_is_refused() {
     let dir = data_dir();
-    // Memory for 512 connections, and for 32 beyond them.
+    // This budget allows 512 connections, and 32 more beyond that limit.
     let node = Node::start_with(dir.path(), &["--set", "chronik.memory.budget.bytes=8MiB"]);
     let application = || {
         let mut socket = connect(&node.kafka);

@@ -1,6 +1,6 @@
 //! `chronik migrate` between two nodes: what it refuses, waits for and reports.
 //!
-//! The client test `migration.moves` has the main path, with real clients and killed processes.
+//! The client test `migration.moves` covers the main path, with real clients and killed processes.
 
 mod cut_over;
 mod follow;
@@ -24,13 +24,13 @@ use crate::node::{BINARY, Node, data_dir};
 use crate::transactions::{Topic, producer};
 use crate::wire;
 
-/// Everything is allowed that no ACL names.
+/// Settings for an authorizer that allows access to every resource without an ACL.
 const AUTHORIZER: &str =
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 allow.everyone.if.no.acl.found=true
 ";
 
-/// A source and a target, each with its directory, and one for the commands' output.
+/// A source node and a target node. Each has a directory, and the third directory holds the commands' output.
 struct Pair {
     source: Node,
     target: Node,
@@ -42,7 +42,7 @@ impl Pair {
         Self::with("", "")
     }
 
-    /// With the `server.properties` of each side.
+    /// Starts both nodes, each with this text as its `server.properties`.
     fn with(source: &str, target: &str) -> Self {
         let dirs = [(); 3].map(|()| data_dir());
         let start = |at: usize, properties: &str| {
@@ -125,7 +125,7 @@ fn the_commands_of_the_guide_work_as_written() {
     let script = (script.replace("kafka1:9092", &pair.source.kafka))
         .replace("chronik1:9092", &pair.target.kafka)
         .replace("chronik migrate", &format!("'{BINARY}' migrate"));
-    // The copy in the background must end by itself, with the promotion.
+    // The `migrate copy` in the background must exit by itself after the promotion.
     let mut shell = Command::new("timeout");
     shell.args(["60", "bash", "-ec", &format!("{script}\nwait $!")]);
     let output = shell.output().unwrap();

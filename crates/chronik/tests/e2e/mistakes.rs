@@ -29,7 +29,7 @@ fn values(node: &Node, topic: &str) -> String {
     .replace('\n', " ")
 }
 
-/// The command in a message that begins with these words.
+/// Returns the command in a message that begins with `start`.
 fn advised<'a>(text: &'a str, start: &str) -> &'a str {
     text.split('`')
         .find(|part| part.starts_with(start))
@@ -147,7 +147,7 @@ fn an_older_copy_of_the_metadata_deletes_no_topic() {
     );
 }
 
-/// Root, but bound by owners and modes like any user.
+/// Returns a launcher that runs as root without capabilities, so that file owners and modes apply as for any user.
 fn unprivileged(data: &Path) -> Launcher {
     let mut launcher = Launcher::new(BINARY, data);
     launcher.wrapper(["setpriv", "--bounding-set=-all", "--inh-caps=-all"]);

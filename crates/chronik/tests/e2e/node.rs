@@ -24,7 +24,7 @@ impl Node {
         Self::start_on("127.0.0.1:0", data_dir, extra)
     }
 
-    /// Listens for Kafka clients on an address of the caller's.
+    /// Starts a node that listens for Kafka clients on the given address.
     pub(crate) fn start_on(listen: &str, data_dir: &Path, extra: &[&str]) -> Self {
         let mut node = Self::spawn(listen, data_dir, extra);
         node.until_ready();
@@ -70,7 +70,7 @@ impl<P: Borrow<Process>> Node<P> {
         self.deref().wait_for_line(text).unwrap()
     }
 
-    /// The same for a line that may have come before the last one that was waited for.
+    /// Like [`Self::wait_for_line`], but also finds a line that was logged before the last line that was waited for.
     #[track_caller]
     pub(crate) fn find_line(&self, text: &str) -> String {
         let logged = self
@@ -94,7 +94,7 @@ impl<P: Borrow<Process>> Node<P> {
         (output.status.code(), String::from_utf8(text).unwrap())
     }
 
-    /// As [`Self::command`] for words separated by spaces, with this standard input. The command must
+    /// Like [`Self::command`], with arguments separated by spaces and with this standard input. The command must
     /// succeed; returns its standard output.
     #[track_caller]
     pub(crate) fn run(&self, line: &str, input: &str) -> String {
@@ -116,8 +116,8 @@ impl<P: Borrow<Process>> Node<P> {
         self.status_kib("VmHWM")
     }
 
-    /// The same without the pages of the executable: an unoptimised build has many, and their
-    /// number depends on the page cache.
+    /// The peak resident memory in KiB without the pages of the executable. An unoptimised build has many such pages,
+    /// and their number depends on the page cache.
     pub(crate) fn peak_memory_kib(&self) -> usize {
         self.vm_hwm_kib() - self.status_kib("RssFile")
     }
@@ -154,7 +154,7 @@ impl<P: Borrow<Process>> Node<P> {
         self.deref().signal(signal).unwrap();
     }
 
-    /// After SIGSTOP: waits until all threads are stopped.
+    /// Waits until a SIGSTOP has stopped all threads.
     pub(crate) fn until_still(&self) {
         self.wait_paused().unwrap();
     }
@@ -174,9 +174,9 @@ pub(crate) fn ended(child: &mut Child) -> Option<i32> {
     status.unwrap().code()
 }
 
-/// A directory on a real disk, gone with the test.
+/// Creates a directory on a real disk, which is removed when the test ends.
 pub(crate) fn data_dir() -> tempfile::TempDir {
-    // Tests put it into command lines and URLs, where a space or a `#` would need quoting.
+    // Tests put the path into command lines and URLs, where a space or a `#` would need quoting.
     let in_clone = env!("CARGO_TARGET_TMPDIR");
     let is_plain = in_clone
         .chars()
@@ -187,7 +187,7 @@ pub(crate) fn data_dir() -> tempfile::TempDir {
         .unwrap()
 }
 
-/// Whether a line is the warning about data in a temporary directory, where [`data_dir`] may well be.
+/// Whether a line is the warning about data in a temporary directory, which a [`data_dir`] can cause.
 pub(crate) fn is_about_temporary_data(line: &str) -> bool {
     line.contains("which the system empties")
 }

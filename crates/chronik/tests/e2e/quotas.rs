@@ -33,7 +33,7 @@ async fn connect(node: &Node, client_id: &str) -> Connection {
     connected.unwrap()
 }
 
-/// One change of an entity with one part. A name of `None` is the default entity.
+/// Builds one quota change for an entity with a single component. A name of `None` is the default entity.
 fn entry(
     (kind, name): (&str, Option<&str>),
     key: &str,
@@ -131,7 +131,7 @@ async fn a_producer_over_its_quota_is_served_and_then_muted_also_after_a_restart
     let node = start(&dir, &[]);
     let fast = connect(&node, "fast").await;
     assert_eq!(produce_throttle(&fast, 500_000).await, 0);
-    // 10 s worth is free; the headers add a few milliseconds.
+    // The first 10 s of quota (100 kB) are free, so 150 kB cost 5 s. The headers add a few milliseconds.
     let throttle = produce_throttle(&connect(&node, "a").await, 150_000).await;
     assert!((5000..5050).contains(&throttle), "{throttle}");
 
@@ -194,7 +194,7 @@ async fn a_consumer_over_its_quota_gets_empty_responses_and_its_session_loses_no
         (response.throttle_time_ms / 1000, response.session_id, sizes)
     };
 
-    // One batch is returned although it exceeds the window's worth.
+    // One batch is returned although it exceeds the quota of the whole window.
     let (throttle, session, sizes) = fetch("slow", (0, 0)).await;
     assert_eq!((throttle, sizes), (190, vec![200]));
     let (throttle, id, sizes) = fetch("slow", (session, 1)).await;
@@ -217,7 +217,7 @@ async fn request_time_throttles_any_api_for_at_most_one_sample() {
     let configs = configs.call(&m::DescribeConfigsRequest::default(), 4).await;
     assert_eq!(metadata.unwrap().throttle_time_ms, 60_000);
     assert_eq!(configs.unwrap().throttle_time_ms, 60_000);
-    // Version 0 has no field for it.
+    // ApiVersions v0 has no throttle time field, and must still be served.
     assert!(is_served(&connect(&node, "c").await).await);
     let usage = "chronik_quota_usage_ratio{quota=\"request_percentage\",user=\"ANONYMOUS\"}";
     assert!(node.metric(usage) > 1.0);
@@ -245,7 +245,7 @@ async fn mutations_may_overdraw_their_quota_once_and_old_versions_are_never_refu
         let response = connect(&node, "slow").await.call(&request, version).await;
         let response = response.unwrap();
         let codes: Vec<_> = response.topics.iter().map(|t| t.error_code).collect();
-        // A partition takes 1,000 s.
+        // Rounds the throttle time to partitions; at this rate each costs 1,000 s.
         (codes, (response.throttle_time_ms + 500_000) / 1_000_000)
     };
     let exceeded = ErrorCode::ThrottlingQuotaExceeded.code();

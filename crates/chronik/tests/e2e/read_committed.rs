@@ -12,7 +12,7 @@ use crate::wire::{READ_MAX, create_topic, fetch_request, transactional_request};
 const TOPIC: &str = "orders";
 const ID: &str = "writer";
 
-/// Sends a request to the coordinator until it is ready for it, and expects success.
+/// Repeats a request until the coordinator is ready for it, and expects success.
 async fn coordinate<R: Request + 'static>(
     to: &Connection,
     request: R,
@@ -127,7 +127,7 @@ async fn writes_are_verified_and_hidden_until_their_marker_also_after_a_kill() {
     let connection = Connection::connect(&node.kafka).await.unwrap();
     create_topic(&connection, TOPIC, &[]).await;
     let producer = init_producer(&connection).await;
-    // Large enough for a zero-copy read.
+    // Each batch is large enough for a zero-copy read.
     let write = |producer, sequence| transactional_request(ID, producer, sequence, TOPIC, 300_000);
     let send = async |connection: &Connection, request, version| {
         outcome(&connection.call(&request, version).await.unwrap())
@@ -173,12 +173,13 @@ async fn writes_are_verified_and_hidden_until_their_marker_also_after_a_kill() {
     let (stable, bytes, aborted) = fetched(&woken.unwrap());
     assert_eq!((stable, aborted), (3, vec![0]));
     assert!(bytes > 600_000, "{bytes}");
-    // Until the coordinator has completed the abort, it cannot verify.
+    // Until the coordinator has completed the abort, it cannot verify the write, so either error is possible.
     let late = send(&connection, write(producer, 2), 9).await.unwrap_err();
     let refusals = [ErrorCode::InvalidTxnState, ErrorCode::NotEnoughReplicas];
     assert!(refusals.contains(&late), "{late}");
 
-    // The second protocol adds the partition itself, and keeps pipelined batches in order.
+    // With transaction protocol v2, a Produce adds its partition to the transaction, and pipelined batches stay in
+    // order.
     let producer = init_producer(&connection).await;
     let pipelined = [0, 1, 2].map(|sequence| connection.send(&write(producer, sequence), 12));
     for (response, offset) in pipelined.into_iter().zip(3..) {

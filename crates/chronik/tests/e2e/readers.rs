@@ -10,7 +10,7 @@ use chronik_types::ErrorCode;
 use crate::node::{Node, data_dir};
 use crate::wire::{batch, fetch_partitions, fetch_request, produce, produce_request};
 
-/// Longer than the client's timeout, so a fetch that waits in vain fails its test.
+/// A wait longer than the client's timeout, so that a fetch that is never woken fails its test.
 const FOR_EVER_MS: i32 = 300_000;
 
 async fn connect(node: &Node) -> Connection {
@@ -62,7 +62,7 @@ async fn a_fetch_visits_only_the_partitions_that_have_changed_with_a_session_and
             );
             all.last_mut().unwrap().fetch_offset = 1;
         }
-        // Three for each record, and all partitions now and then.
+        // Expects three visits for each record, plus an occasional visit of all partitions.
         let per_fetch = (visits() - before) / f64::from(FETCHES);
         assert!(
             (2.0..15.0).contains(&per_fetch),

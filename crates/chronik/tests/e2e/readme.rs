@@ -1,4 +1,4 @@
-//! The README and the guide to share groups: their commands work as written. And all files name one version.
+//! The commands of the README and of the guide to share groups work as written, and all files name the same version.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use chronik_testkit::repository_file;
 
 use crate::node::{BINARY, Node, data_dir};
 
-/// Runs the lines of a page's shell blocks that call `chronik` on a new node, and returns their outputs.
+/// Runs the `chronik` lines of a page's shell blocks against a new node, and returns their outputs.
 fn run_commands(page: &str) -> Vec<String> {
     let page = repository_file(page);
     let blocks = page.split("```sh\n").skip(1);

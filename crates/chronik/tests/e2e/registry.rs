@@ -1,4 +1,4 @@
-//! The schema registry on one node: its listener, and who owns `_schemas`.
+//! The schema registry on one node: its listener, and the ownership of `_schemas`.
 
 mod damage;
 pub(crate) mod validation;
@@ -40,7 +40,7 @@ impl Registry {
         }
     }
 
-    /// `line` is the method and the path.
+    /// Sends a request, where `line` is the method and the path. Returns the status and the JSON body.
     pub(crate) fn try_call(&self, line: &str, body: &Value) -> io::Result<(u16, Value)> {
         let body = match body {
             Value::Null => String::new(),

@@ -1,14 +1,14 @@
-//! What the nodes of a cluster have logged, by the events of `docs/log-events.md`.
+//! Checks which events of `docs/log-events.md` the nodes of a cluster have logged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Cluster, pause};
 
-/// By event, the nodes that told of it.
+/// The nodes that logged each event.
 type Told = BTreeMap<String, BTreeSet<usize>>;
 
-/// What a busy machine may make of any fault: somebody was late, and tried again.
-/// A node that is not taken in yet sends clients elsewhere.
+/// Events that any fault can cause on a busy machine, where an operation runs late and is retried. A node that has not
+/// joined the cluster yet also refuses clients.
 const LATE: [&str; 11] = [
     "broker_stepped_aside",
     "controller_stepping_aside",
@@ -24,7 +24,7 @@ const LATE: [&str; 11] = [
 ];
 
 impl Cluster {
-    /// The events of lines that `is_meant` accepts.
+    /// Returns the events of the log lines that `is_relevant` accepts.
     fn logged(&self, is_meant: impl Fn(&str) -> bool) -> Told {
         let mut told = Told::new();
         for (id, log) in &self.nodes.logs {
@@ -37,8 +37,8 @@ impl Cluster {
         told
     }
 
-    /// Waits until these nodes have told of these events, and checks that no other has, and that
-    /// nobody has told of anything else that somebody should look at, but for what `may` be.
+    /// Waits until each `expected` event has been logged by its nodes. Then checks that no other node logged it, and
+    /// that no other warning or error was logged, except the events in `allowed`.
     pub(super) async fn assert_told(&self, expected: &[(&str, &[usize])], may: &[&str]) {
         let wanted = expected.iter().map(|(event, nodes)| {
             let nodes = nodes.iter().copied().collect::<BTreeSet<_>>();
@@ -47,7 +47,8 @@ impl Cluster {
         let wanted: Told = wanted.filter(|(_, nodes)| !nodes.is_empty()).collect();
         let is_named = |event: &str| expected.iter().any(|(name, _)| *name == event);
         let is_meant = |line: &str| {
-            // Nodes in network namespaces listen without authentication on other addresses than loopback.
+            // Nodes in network namespaces listen without authentication on addresses other than loopback, so
+            // `open_listener` is ignored.
             let is_bad = matches!(level(line), Some("WARN" | "ERROR"))
                 && event(line) != Some("open_listener")
                 && !crate::node::is_about_temporary_data(line);
@@ -64,7 +65,7 @@ impl Cluster {
                 pause().await;
             }
         };
-        // What is missing then shows below.
+        // After a timeout, the assertion below shows which events are missing.
         let _ = tokio::time::timeout(super::DEADLINE, all).await;
         let told = self.logged(is_meant);
         assert!(
@@ -79,7 +80,7 @@ impl Cluster {
         logs.any(|(_, log)| log.lock().unwrap().iter().any(|line| line.contains(text)))
     }
 
-    /// Waits until a node has written a line with this text.
+    /// Waits until a node has logged a line with this text.
     pub(super) async fn until_told(&self, id: usize, text: &str) {
         let told = async {
             while !self.has_logged(id, text) {
@@ -94,7 +95,7 @@ impl Cluster {
         );
     }
 
-    /// For the message of a failed test.
+    /// Returns the log lines whose level is not INFO, for the message of a failed test.
     fn bad_lines(&self) -> String {
         let mut text = String::new();
         for (id, log) in &self.nodes.logs {
@@ -110,7 +111,7 @@ impl Cluster {
 #[test]
 fn stopping_all_nodes_at_once_logs_no_raw_openraft_errors() {
     let mut cluster = Cluster::new();
-    // openraft's errors depend on what its tasks are doing at that moment.
+    // Repeats, because openraft's errors depend on what its tasks are doing at the moment of the stop.
     for _ in 0..3 {
         cluster.start_all();
         let nodes = [1, 2, 3].map(|id| cluster.take(id));

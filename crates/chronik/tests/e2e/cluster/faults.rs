@@ -1,8 +1,8 @@
-//! One fault of a cluster at a time, on real processes, under the load of [`Load`].
+//! Injects one fault at a time into a cluster of real processes, while a [`Load`] runs.
 //!
-//! Each test says what fails, waits until the others have taken over, makes good for it, and lets
-//! the load judge. Which node is hit is chosen for the worst: mostly the one that leads the metadata
-//! log, which leads a partition as well.
+//! Each test injects a fault, waits until the other nodes have taken over, removes the fault, and has the load check
+//! the result. The affected node is chosen for the worst case: usually it is the leader of the metadata log, which also
+//! leads a partition.
 
 mod advice;
 mod backup;
@@ -30,18 +30,18 @@ mod strangers;
 use super::load::{Load, TOPIC};
 use super::{Cluster, Told};
 
-/// Few groups' partitions, and files that are made in no time.
+/// Settings with few `__consumer_offsets` partitions, and small journal files that are quick to create.
 pub(super) const SMALL: &str = "offsets.topic.num.partitions = 3
 chronik.journal.file.bytes = 2097152
 chronik.journal.files.max = 4
 ";
 
-/// Besides, sessions that a test can wait for.
+/// Returns [`SMALL`] plus a broker session timeout that is short enough for a test to wait for.
 fn impatient() -> String {
     format!("{SMALL}broker.session.timeout.ms = 2000\nbroker.heartbeat.interval.ms = 200\n")
 }
 
-/// Waits until the other two have taken everything over from a node, and clients go on with them.
+/// Waits until the other two nodes have taken over all partitions from `gone`, and the load makes progress again.
 async fn replaced(cluster: &Cluster, load: &Load, gone: usize) {
     let is_gone = |id: &i32| usize::try_from(*id) == Ok(gone);
     let without = |told: &Told| {

@@ -1,7 +1,7 @@
-//! What an operator does by command when a node, or the last good replica, does not come back.
+//! The commands that an operator runs when a node, or the last good replica, does not come back.
 //!
-//! One of the commands is Kafka's. Where its tools are not installed, and outside of CI, that test says
-//! so by name and passes.
+//! One of the commands is a Kafka tool. Outside CI, if Kafka's tools are not installed, that test reports that it was
+//! skipped and passes.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,7 +17,7 @@ use crate::filesystem::skip;
 use crate::node::{Node, Reserved, data_dir};
 use crate::wire::{batch, produce, read_all};
 
-/// The jars of Kafka's tools, where `cargo xtask setup` has put them and come to its end.
+/// Returns the directory with the jars of Kafka's tools, if `cargo xtask setup` has finished installing them.
 fn kafka_libs() -> Option<PathBuf> {
     let clients = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/clients");
     let folders = std::fs::read_dir(clients).ok()?;
@@ -30,7 +30,7 @@ fn kafka_libs() -> Option<PathBuf> {
     whole.max()
 }
 
-/// Runs a command as a person would type it; whether it ended well, and what it said.
+/// Runs a `kafka-cluster` command line; returns whether it succeeded, and its output.
 fn kafka_cluster(libs: &Path, command: &str) -> (bool, String) {
     let words = command.strip_prefix("kafka-cluster ").unwrap();
     let output = Command::new("java")
@@ -44,7 +44,7 @@ fn kafka_cluster(libs: &Path, command: &str) -> (bool, String) {
     (output.status.success(), text)
 }
 
-/// Waits until each of the three knows these nodes and no others, whether they run or not.
+/// Waits until each of the three nodes lists exactly these nodes as registered, whether they run or not.
 async fn until_registered(cluster: &Cluster, wanted: &[i32]) {
     let client = cluster.client(1).await;
     let known = async |address: &str| -> Vec<i32> {
@@ -61,7 +61,7 @@ async fn until_registered(cluster: &Cluster, wanted: &[i32]) {
     in_time(&format!("nodes {wanted:?} are registered"), all).await;
 }
 
-/// Has node 4 join the three, until it serves.
+/// Starts node 4, and waits until it has joined the cluster and is ready.
 fn join(cluster: &Cluster, dir: &Path, internal: &Reserved) -> Node {
     let file = dir.join("chronik.toml");
     let secret = cluster.dir.path().join("secret");
@@ -117,7 +117,7 @@ async fn a_node_that_is_forgotten_while_it_runs_ends_and_does_not_come_back() {
     until_registered(&cluster, &[1, 2, 3]).await;
 }
 
-/// Runs `chronik cluster elect-leaders`; its exit code, and what it said.
+/// Runs `chronik cluster elect-leaders`; returns its exit code and output.
 fn elect_leaders(cluster: &Cluster, more: &[&str]) -> (Option<i32>, String) {
     let all = cluster.kafka.join(",");
     let output = chronik(&[&["elect-leaders", "--bootstrap", &all], more].concat());
@@ -127,7 +127,7 @@ fn elect_leaders(cluster: &Cluster, more: &[&str]) -> (Option<i32>, String) {
 
 const TORN: &str = "torn";
 
-/// A partition on two nodes, of which one is enough.
+/// Returns a topic with one partition, two replicas and `min.insync.replicas=1`.
 pub(super) fn on_two_nodes(name: &str) -> NewTopic {
     NewTopic {
         replication_factor: Some(2),
@@ -136,7 +136,7 @@ pub(super) fn on_two_nodes(name: &str) -> NewTopic {
     }
 }
 
-/// Writes to all replicas that are in sync.
+/// Writes a record with `acks=all`.
 pub(super) async fn write(cluster: &Cluster, leader: usize, name: &str, value: &[u8]) {
     let connection = cluster.connect(leader).await;
     let written = produce(&connection, name, batch(Codec::None, value));
@@ -169,7 +169,7 @@ async fn a_partition_without_a_replica_in_sync_is_led_again_and_all_follow_that_
     let is_offline = |told: &Told| told.partitions[&place].leader < 0;
     cluster.until_all_tell(&left, &[TORN], is_offline).await;
 
-    // Whoever is left lacks a record: nobody decides that it does not matter but the operator.
+    // The remaining replica lacks a record, and only the operator may decide to accept that loss.
     let (code, text) = elect_leaders(&cluster, &[]);
     assert_eq!(code, Some(1), "{text}");
     let (code, text) = elect_leaders(&cluster, &["--unclean"]);
@@ -182,7 +182,7 @@ async fn a_partition_without_a_replica_in_sync_is_led_again_and_all_follow_that_
     cluster.until_all_tell(&left, &[TORN], led).await;
     write(&cluster, behind, TORN, b"after the election").await;
 
-    // It comes back all the same, with a record that nobody else has.
+    // The old leader comes back after all, with a record that no other replica has.
     cluster.restart(gone);
     cluster.until_all_tell(&[1, 2, 3], &[TORN], whole).await;
     cluster.until_told(gone, "event=\"truncating\"").await;

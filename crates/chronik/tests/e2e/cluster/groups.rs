@@ -1,4 +1,5 @@
-//! What a group's coordinator tells of it, whoever leads what the group reads and whoever is asked.
+//! What the coordinator reports about a group, whichever nodes lead the group's partitions and whichever node gets the
+//! request.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -15,8 +16,8 @@ use super::workload::new_commits;
 use super::{Cluster, Told, in_time, pause, topic};
 use crate::wire::{batch, produce_request};
 
-/// Waits until the coordinator of the group `idle`, which has no members, tells that it lags by one record
-/// on each of three partitions. Gives the coordinator.
+/// Waits until the coordinator of the empty group `idle` reports a lag of one record on each of three partitions.
+/// Returns the coordinator.
 async fn lag_is_told(cluster: &Cluster, asked: usize) -> usize {
     let client = cluster.client(asked).await;
     let coordinator = client.describe_group("idle").await.unwrap().coordinator;
@@ -24,7 +25,7 @@ async fn lag_is_told(cluster: &Cluster, asked: usize) -> usize {
     let coordinator = coordinator.unwrap();
     let node = cluster.node(coordinator);
 
-    // A replica hears of a commit a moment after its leader.
+    // A follower learns the high watermark a moment after its leader, so the metrics are polled.
     let series = |partition: i32| {
         let labels = format!("group=\"idle\",topic=\"read\",partition=\"{partition}\"");
         format!("chronik_group_lag{{{labels}}}")
@@ -69,13 +70,13 @@ async fn lag_is_told_of_partitions_that_others_lead_also_after_the_coordinator_i
     let start: GroupOffsets = partitions.map(|at| (at, Offset::ZERO)).collect();
     client.set_group_offsets("idle", &start).await.unwrap();
     let coordinator = lag_is_told(&cluster, 1).await;
-    // What nodes copy from each other nobody has consumed.
+    // Replica fetches do not count as consumed bytes.
     for id in 1..=3 {
         let fetched = "chronik_topic_fetched_bytes_total{topic=\"read\"}";
         assert_eq!(cluster.node(id).metric(fetched), 0.0);
     }
 
-    // What it led is led by others now.
+    // Other nodes take over the partitions that the coordinator led.
     cluster.kill(coordinator);
     let [heir, _] = cluster.others(coordinator);
     lag_is_told(&cluster, heir).await;
@@ -83,7 +84,7 @@ async fn lag_is_told_of_partitions_that_others_lead_also_after_the_coordinator_i
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_does_not_answer_hides_the_ends_of_its_own_partitions_alone() {
-    // Who stands still is to go on as their leader.
+    // The long session timeout keeps the paused node the leader of its partitions.
     let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let client = cluster.client(1).await;
     client.create_topic(&topic("read", 3)).await.unwrap();
@@ -118,7 +119,7 @@ async fn a_leader_that_does_not_answer_hides_the_ends_of_its_own_partitions_alon
 async fn the_topic_of_groups_gets_no_more_partitions() {
     let cluster = Cluster::start();
     let client = cluster.client(1).await;
-    // Who asks for a group makes it.
+    // The first request for a group creates `__consumer_offsets`.
     client.group_offsets("any").await.unwrap();
     let grown = client.create_partitions("__consumer_offsets", 51).await;
     let refused = grown.unwrap_err().to_string();
@@ -171,7 +172,7 @@ async fn a_coordinator_with_a_damaged_log_gives_way_and_repairs_it() {
     let preferred = told.partitions[&shard].replicas[0];
     let damaged = usize::try_from(preferred).unwrap();
 
-    // What is damaged is the last commit: without it, an older one would count.
+    // The damage hits the last offset commit; if that were skipped, an older offset would apply.
     let stopped = cluster.take(damaged).terminate();
     assert_eq!(stopped, Some(0));
     let log = format!("{OFFSETS_TOPIC}-{OF_A}/{:020}.log", 0);
@@ -203,7 +204,7 @@ async fn a_coordinator_with_a_damaged_log_gives_way_and_repairs_it() {
     cluster.until_all_tell(&nodes, &topics, elsewhere).await;
     assert_eq!(client.group_offsets("a").await.unwrap(), offsets(3));
 
-    // Its log is intact again.
+    // The log is repaired now, so the node can be the coordinator again.
     elect(&cluster);
     let back = |told: &Told| told.in_sync(3) && is_led_by_it(told);
     cluster.until_all_tell(&nodes, &topics, back).await;
@@ -214,7 +215,7 @@ async fn a_coordinator_with_a_damaged_log_gives_way_and_repairs_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offsets_of_a_topic_go_also_if_their_coordinator_never_hears_of_its_deletion() {
-    // Who stands still is to go on as coordinator.
+    // The long session timeout keeps the paused node the coordinator.
     let mut cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let client = cluster.client(1).await;
     let topics = ["deleted", "kept"];

@@ -1,4 +1,4 @@
-//! What grows while it is used: a topic of three replicas, and a lone node that is joined.
+//! Growth under load: a topic with three replicas gets more partitions, and a single node is joined by a second.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -69,8 +69,8 @@ async fn partitions_that_a_topic_gets_under_load_have_three_replicas_and_leaders
     cluster.assert_told(&[], &[]).await;
 }
 
-/// The way to a node's address for others. Connections over which partitions are copied wait until it
-/// is opened; everything else passes.
+/// A proxy in front of a node's internal listener. Replication connections wait until the gate is opened; all others
+/// pass.
 struct Gate {
     address: String,
     is_open: watch::Sender<bool>,
@@ -91,14 +91,14 @@ impl Gate {
     }
 }
 
-/// Carries one connection to its end, or to that of the test.
+/// Forwards one connection until it closes or the test ends.
 async fn pass(
     mut caller: TcpStream,
     node: SocketAddr,
     mut opened: watch::Receiver<bool>,
 ) -> std::io::Result<()> {
     const COPIES: u8 = 4;
-    // The first message's length, its version, and what the connection is for.
+    // The handshake starts with its length, its version and the channel of the connection.
     let mut head = [0; 6];
     caller.read_exact(&mut head).await?;
     if head[5] == COPIES && opened.wait_for(|is_open| *is_open).await.is_err() {
@@ -110,7 +110,7 @@ async fn pass(
     Ok(())
 }
 
-/// The partitions that are being given other replicas, as a node tells them.
+/// Returns the ongoing reassignments that a node lists.
 async fn ongoing(node: &Node) -> Vec<OngoingTopicReassignment> {
     let connection = Connection::connect(&node.kafka).await.unwrap();
     let all = m::ListPartitionReassignmentsRequest::default();
@@ -140,7 +140,7 @@ async fn replicas_that_groups_get_when_a_lone_node_is_joined_are_listed_until_th
     assert_eq!(ongoing(&one).await, []);
 
     let two = start("2", &second, "--join");
-    // One at a time; and what a lone node was to lead is shared out.
+    // Replicas are added to one partition at a time, and the preferred leaders are spread over both nodes.
     let added = OngoingPartitionReassignment {
         partition_index: 0,
         replicas: vec![2, 1],

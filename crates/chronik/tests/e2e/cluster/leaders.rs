@@ -1,5 +1,5 @@
-//! Who asks the wrong node is told the right one, and where it listens (KIP-951). Who is to lead leads
-//! again after a restart.
+//! A client that sends a request to the wrong node gets the leader and its address in the response (KIP-951). A
+//! preferred leader leads again after a restart.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use chronik_types::{ErrorCode, Uuid};
 use super::{Cluster, Partition, Told, in_time, pause, topic};
 use crate::wire;
 
-/// Who leads, in which epoch, and its address.
+/// The leader's id, the leader epoch and the leader's address.
 type Hint = (i32, i32, String);
 
 fn hint_to(partition: &Partition, cluster: &Cluster) -> Hint {
@@ -18,7 +18,8 @@ fn hint_to(partition: &Partition, cluster: &Cluster) -> Hint {
     (partition.leader, partition.epoch, cluster.address(leader))
 }
 
-/// What a refusal tells: the leader with its epoch, and nodes with their addresses.
+/// Builds the hint from an error response, which has the leader with its epoch, and a list of nodes with their
+/// addresses.
 fn hint(code: i16, leader: (i32, i32), nodes: Vec<(i32, String)>) -> Hint {
     assert_eq!(
         ErrorCode::from_code(code),
@@ -136,7 +137,7 @@ async fn who_asks_the_wrong_node_is_told_the_right_one() {
             for version in 10..=13 {
                 assert_eq!(produce(&connection, name, id, version).await, right);
             }
-            // Every replica serves readers.
+            // Every replica serves consumers, so only a node without a replica refuses a fetch.
             for version in (16..=18).filter(|_| replicas == 1) {
                 assert_eq!(fetch(&connection, name, id, version).await, right);
             }
@@ -153,7 +154,7 @@ async fn who_asks_the_wrong_node_is_told_the_right_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_waits_while_leadership_moves_is_told_where_it_went() {
-    // Who stands still is to stay in the cluster, and in sync.
+    // The long session timeout keeps the paused node unfenced and in the ISR.
     let mut cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let controller = cluster.controller(1).await;
     let client = cluster.client(controller).await;
@@ -164,7 +165,7 @@ async fn who_waits_while_leadership_moves_is_told_where_it_went() {
     let is_next = |partition: &Partition| usize::try_from(partition.leader) == Ok(next);
     let mut all = told.partitions.iter();
     let (place, _) = all.find(|(_, partition)| is_next(partition)).unwrap();
-    // It comes back without its leadership.
+    // After the restart, the node no longer leads the partition.
     cluster.kill(next);
     cluster.restart(next);
     let left = |told: &Told| told.in_sync(3) && !is_next(&told.partitions[place]);
@@ -229,7 +230,8 @@ async fn a_killed_leader_is_still_named_beside_the_next_one_but_not_with_all_top
         }
     };
     let response = in_time("another leader", taken).await;
-    // librdkafka would give up what it moves to the next leader.
+    // The killed broker stays listed briefly, because librdkafka would otherwise fail the records that it is moving to
+    // the new leader.
     let is_late = then.elapsed() > Duration::from_millis(1100);
     assert!(is_late || is_named(&response), "{:?}", response.brokers);
     let everything = m::MetadataRequest {

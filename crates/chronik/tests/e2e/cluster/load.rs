@@ -1,7 +1,7 @@
-//! Clients that go on while a cluster fails, and what has to hold when it is whole again.
+//! Clients that keep running during a cluster's faults, and the checks that follow its recovery.
 //!
-//! One writes numbers, one commits offsets. Keeps, and panics otherwise: what was acknowledged is
-//! there, once and in order; offsets never go back; all replicas hold the same batches; the cluster
+//! One client writes numbers and another commits offsets. The load panics unless all of this holds: every acknowledged
+//! record is stored once and in order; committed offsets never go back; all replicas hold the same batches; the cluster
 //! becomes healthy without help.
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use super::{Cluster, DEADLINE, Told, in_time, pause, topic, workload};
 use crate::node::BINARY;
 
-/// Three partitions, each led by another node.
+/// The topic of the load. It has three partitions, each led by a different node.
 pub(super) const TOPIC: &str = "load";
 const PARTITIONS: i32 = 3;
 
@@ -31,7 +31,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Begins on a cluster that is whole; returns when records and offsets have been taken.
+    /// Starts the load on a healthy cluster; returns once records and offset commits have been acknowledged.
     pub(super) async fn start(cluster: &Cluster) -> Self {
         let client = client(cluster).await;
         client
@@ -55,18 +55,18 @@ impl Load {
         load
     }
 
-    /// Waits until every partition has taken further records and offsets.
+    /// Waits until every partition has accepted further records and offset commits.
     pub(super) async fn goes_on(&self) {
         workload::new_records(&self.workload).await;
         workload::new_commits(&self.group).await;
     }
 
-    /// Waits for so many further records, in whatever partitions.
+    /// Waits for this many further records, in any partitions.
     pub(super) async fn progress(&self, records: usize) {
         workload::progress(&self.workload, records).await;
     }
 
-    /// Ends, and checks what the module promises.
+    /// Stops the load, and checks the guarantees that the module comment lists.
     pub(super) async fn finish(self, cluster: &Cluster) {
         self.stop.send_replace(true);
         let written = in_time("every record's result", self.writer).await;
@@ -87,7 +87,7 @@ impl Load {
     }
 }
 
-/// Gives up a node that says nothing soon enough for a test.
+/// Returns connection options that give up on an unresponsive node soon enough for a test.
 pub(super) fn hasty() -> ConnectionOptions {
     ConnectionOptions {
         connect_timeout: Duration::from_millis(500),
@@ -105,8 +105,8 @@ async fn client(cluster: &Cluster) -> Client {
     client.unwrap()
 }
 
-/// Waits until all replicas know equally much to be committed, and compares that batch by batch: where
-/// it stands, whose it is, and its checksum, which fits what is in it.
+/// Waits until all replicas serve the same high watermark, then compares their batch headers: the offsets, the
+/// producer, and the checksum, which covers the records.
 async fn assert_same_everywhere(cluster: &Cluster, topic: &str, partition: i32) {
     let copy = async |id: usize| {
         let connection = cluster.connect(id).await;
@@ -133,7 +133,7 @@ async fn assert_same_everywhere(cluster: &Cluster, topic: &str, partition: i32) 
 }
 
 impl Cluster {
-    /// `chronik cluster status` says that all is well, or comes to say so.
+    /// Waits until `chronik cluster status` reports a healthy cluster.
     pub(super) fn assert_healthy(&self) {
         let healthy = self.nodes.wait_healthy(BINARY.as_ref(), DEADLINE);
         healthy.unwrap();

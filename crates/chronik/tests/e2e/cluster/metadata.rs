@@ -1,4 +1,4 @@
-//! The scenarios of `docs/scenarios.md` about metadata: how it comes about, and that all have it.
+//! The metadata scenarios of `docs/scenarios.md`: how metadata is written, and that it reaches every node.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
             assert_eq!(*address, cluster.address(usize::try_from(*id).unwrap()));
         }
     }
-    // Each life of a broker is one entry of the metadata log, however often it was tried.
+    // Each broker epoch is one entry of the metadata log, however often the registration was retried.
     let mut lives = BTreeSet::new();
     for (id, log) in &cluster.nodes.logs {
         let log = log.lock().unwrap();
@@ -47,7 +47,7 @@ async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
     assert_eq!(lives.len(), 3 + 2 * 2);
 }
 
-/// What the running process of a node has traced: steps with the entry's index, where they have one.
+/// Returns the steps that a node's current process has traced, each with the index of its entry if it has one.
 fn traced(cluster: &Cluster, id: usize) -> Vec<(Option<u64>, String)> {
     let log = cluster.nodes.logs.iter().rfind(|(of, _)| *of == id);
     let log = log.unwrap().1.lock().unwrap();
@@ -62,8 +62,8 @@ fn traced(cluster: &Cluster, id: usize) -> Vec<(Option<u64>, String)> {
     log.iter().filter_map(step).collect()
 }
 
-/// Whether a node has taken this step with an entry. Several are persisted at once, which is told of
-/// the last one.
+/// Whether a node has traced this step for an entry. Several entries are persisted at once, and only the last of them
+/// is traced.
 fn has_done(cluster: &Cluster, id: usize, index: u64, step: &str) -> bool {
     let traced = traced(cluster, id);
     traced.iter().any(|(of, done)| match (of, step) {
@@ -100,7 +100,7 @@ async fn s04_each_step_of_an_entry_is_traced_on_three_nodes_and_a_restart_applie
         until_done(&cluster, id, index, &["persist", "apply"]).await;
     }
 
-    // From the log.
+    // After a restart, the entry is applied again from the log.
     let told = cluster
         .until_all_tell(&[1, 2, 3], &["traced"], |told| told.in_sync(3))
         .await;
@@ -121,7 +121,7 @@ async fn s04_each_step_of_an_entry_is_traced_on_three_nodes_and_a_restart_applie
         .until_all_tell(&[1, 2, 3], &["traced"], is_same)
         .await;
 
-    // From a snapshot, which is made after 20 MiB of log.
+    // After 20 MiB of log a snapshot is made, and a restart loads the topic from it.
     let client = cluster.client(asked).await;
     for round in 'a'..='v' {
         let value = round.to_string().repeat(32_000);
@@ -169,7 +169,7 @@ async fn s06_records_reach_their_leader_at_once_whichever_node_is_asked() {
             ..ProducerOptions::default()
         };
         let producer = Producer::new(client, options).await.unwrap();
-        // The first one makes the topic, of which its leader may hear after the client.
+        // The first record creates the topic, and the leader may learn of the topic later than the client.
         let mut deliveries = Vec::new();
         for number in 0..RECORDS {
             let record = ProducerRecord {
@@ -183,8 +183,8 @@ async fn s06_records_reach_their_leader_at_once_whichever_node_is_asked() {
             in_time("a record's result", delivery).await.unwrap();
         }
     }
-    // A node that does not lead refuses, and the client would try again: nothing was passed on, and
-    // nothing was sent twice.
+    // A node that is not the leader would return an error, and the client would retry. So the absence of errors shows
+    // that no request was forwarded or sent twice.
     let metrics: Vec<_> = (1..=3).map(|id| cluster.node(id).metrics()).collect();
     let refused = "chronik_request_errors_total{api=\"Produce\"}";
     assert!(
@@ -224,7 +224,7 @@ async fn s08_assignments_leaders_and_isr_are_everywhere_the_same_and_fenced_by_e
     let again = cluster.until_all_tell(&[1, 2, 3], &["led"], whole).await;
     let again = &again.partitions[&first];
     assert_eq!((again.leader, again.epoch), (after.leader, after.epoch));
-    // Who still goes by the old epoch is told so by each replica, and who is ahead of it as well.
+    // Every replica rejects a fetch with the old epoch, and one with a future epoch.
     for id in 1..=3 {
         let connection = cluster.connect(id).await;
         let told = [

@@ -18,7 +18,7 @@ use super::{Cluster, Told, in_time, workload};
 pub(super) const TOPIC: &str = "moving";
 const PARTITIONS: i32 = 2;
 
-/// Gives the first partitions other replicas; `None` takes that back.
+/// Reassigns the topic's first partitions to these replicas; `None` cancels a reassignment.
 pub(super) async fn reassign(connection: &Connection, replicas: &[Option<Vec<i32>>]) {
     use m::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
     let partitions = (0..).zip(replicas).map(|(partition_index, replicas)| {
@@ -47,7 +47,8 @@ async fn ongoing(connection: &Connection) -> Vec<OngoingTopicReassignment> {
     connection.call(&all, 0).await.unwrap().topics
 }
 
-/// What a node answers to whom wants the first partition in a directory: its own, if none is named.
+/// Sends `AlterReplicaLogDirs` for partition 0 and returns the error code. Without a `path`, the target is the node's
+/// own directory.
 async fn place(connection: &Connection, path: Option<&str>) -> Option<ErrorCode> {
     use m::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
     let described = m::DescribeLogDirsRequest::default();
@@ -107,7 +108,7 @@ async fn a_topic_moves_to_other_nodes_while_it_is_written_to_and_keeps_every_rec
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_move_to_a_node_that_stands_still_is_listed_and_can_be_taken_back() {
-    // Who stands still is to stay in the cluster.
+    // The long session timeout keeps the paused node from being fenced.
     let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let controller = cluster.controller(1).await;
     let [other, still] = cluster.others(controller);

@@ -27,7 +27,7 @@ struct Fleet {
 }
 
 impl Fleet {
-    /// A cluster that the nodes from 1 to `voters` have formed.
+    /// Starts a cluster whose voters are the nodes 1 to `voters`.
     fn start(voters: usize) -> Self {
         let dir = data_dir();
         let settings = format!("{SMALL}group.initial.rebalance.delay.ms = 0\n");
@@ -87,7 +87,7 @@ impl Fleet {
         self.running.get_mut(&id).unwrap().until_ready();
     }
 
-    /// Has a new node join through a running one.
+    /// Starts a new node that joins through a running one.
     #[track_caller]
     fn join(&mut self, id: usize) {
         let seed = self.internal(*self.running.keys().next().unwrap());
@@ -101,7 +101,7 @@ impl Fleet {
         self.running.remove(&id).unwrap()
     }
 
-    /// A command line of `chronik`. Unless it has `--bootstrap`, it uses the running nodes.
+    /// Builds a `chronik` command from a line. Without `--bootstrap`, it connects to the running nodes.
     fn command(&self, line: &str) -> Command {
         let running: Vec<_> = self.running.keys().map(|id| self.address(*id)).collect();
         let mut command = Command::new(BINARY);
@@ -110,7 +110,7 @@ impl Fleet {
         command
     }
 
-    /// Runs a command that has to end with this code.
+    /// Runs a command that must exit with this code.
     #[track_caller]
     fn run(&self, line: &str, code: i32) -> Output {
         let mut command = self.command(line);
@@ -185,7 +185,7 @@ fn number(value: &Value) -> usize {
     usize::try_from(value.as_u64().unwrap()).unwrap()
 }
 
-/// One node of a status.
+/// Returns one node's entry in a status.
 #[track_caller]
 fn node(status: &Value, id: usize) -> &Value {
     let mut nodes = status["nodes"].as_array().unwrap().iter();

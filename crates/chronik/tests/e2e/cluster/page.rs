@@ -1,4 +1,5 @@
-//! The commands and the file of the pages about clusters, as written; only the ports are a test's own.
+//! Runs the commands and checks the configuration file of the documentation pages about clusters, as written. Only the
+//! ports are replaced.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
@@ -13,7 +14,7 @@ static PAGE: LazyLock<String> = LazyLock::new(|| repository_file("docs/cluster.m
 static SCALING: LazyLock<String> = LazyLock::new(|| repository_file("docs/scaling.md"));
 static SECURITY: LazyLock<String> = LazyLock::new(|| repository_file("docs/security.md"));
 
-/// All blocks in one language, one after the other.
+/// Returns all code blocks of one language in a page, concatenated.
 fn blocks(page: &str, language: &str) -> String {
     let fence = format!("```{language}\n");
     let blocks = page.split(&fence).skip(1);
@@ -21,19 +22,19 @@ fn blocks(page: &str, language: &str) -> String {
     blocks.map(text).collect()
 }
 
-/// A command that stands within a sentence of `docs/scaling.md`, by its first words.
+/// Returns the inline command of `docs/scaling.md` that starts with these words.
 pub(super) fn in_a_sentence(begins: &str) -> &'static str {
     let mut quoted = SCALING.split('`').skip(1).step_by(2);
     let command = quoted.find(|text| text.starts_with(begins));
     command.unwrap_or_else(|| panic!("the page has no {begins:?}"))
 }
 
-/// What a shell started, gone with the test.
+/// The process group of a shell, which is killed when the test ends.
 struct Group(Pid);
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // All may have ended.
+        // The kill fails if all processes have already exited.
         let _ = kill_process_group(self.0, Signal::KILL);
     }
 }
@@ -58,7 +59,7 @@ fn the_commands_about_scaling_work_as_written() {
     }
 }
 
-/// For a page that names no ports.
+/// Sets the default ports explicitly for a page that names none, so that they can be replaced.
 const DEFAULT_PORTS: &str = "export CHRONIK_LISTENERS=127.0.0.1:9092 CHRONIK_BOOTSTRAP=127.0.0.1:9092 \
     CHRONIK_HTTP_LISTENER=127.0.0.1:9080\n";
 
@@ -117,7 +118,7 @@ fn the_commands_about_the_schema_registry_work_as_written() {
 
 const RUNNING_CLUSTER: &str = "\n## Securing a running cluster";
 
-/// The commands of a script that defines no function.
+/// Counts the commands of a script that defines no function.
 fn count_commands(script: &str) -> usize {
     let (before, rest) = script.split_once("<<END").unwrap();
     let (_, after) = rest.split_once("\nEND").unwrap();
@@ -152,13 +153,13 @@ fn the_security_guide_secures_a_running_cluster_while_clients_run() {
     let anonymous = "&& { [ -e new.pid ] || curl -fsS 127.0.0.1:8081/subjects 127.0.0.1:8082/subjects 127.0.0.1:8083/subjects; }";
     let restarted = "start \"$@\" &&\n    chronik cluster status --wait-healthy 60s";
     let said = run(script.replace(restarted, &format!("{restarted} {anonymous}")));
-    // One client on each listener, and neither saw a failed write.
+    // One client runs on each listener, and neither sees a failed write.
     for (text, count) in [
         (": healthy\n", 16),
         ("\nno findings\n", 1),
         (" acknowledged, 0 rejected, 0 with unknown outcome", 2),
         ("passed: no anomaly", 2),
-        // Through three nodes after each of the six restarts, and once with the login.
+        // The registry is read through three nodes after each of the six restarts, and once with the login.
         ("[\"chronik-demo-value\"]", 19),
         ("chronik: cannot reach a broker", 1),
         ("the listener requires a SASL login", 1),
@@ -171,7 +172,7 @@ fn the_security_guide_secures_a_running_cluster_while_clients_run() {
 fn run(mut script: String) -> String {
     let dir = data_dir();
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_chronik"), dir.path().join("chronik")).unwrap();
-    // By way of names, as one port may contain another.
+    // The ports are first replaced with placeholders, because a new port number may contain one of the old ones.
     let ports = [
         9092, 9093, 9094, 9095, 8081, 8082, 8083, 9192, 9193, 9194, 9195, 9080, 9081, 9082, 9083,
         9292, 9293, 9294,

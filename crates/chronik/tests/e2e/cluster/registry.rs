@@ -38,7 +38,8 @@ async fn first_leader(cluster: &Cluster, nodes: &[Registry], replicas: usize) ->
     usize::try_from(partition.leader).unwrap()
 }
 
-/// Registers through all nodes at once, with a fault after a third. Returns the name of each id.
+/// Registers schemas through all nodes at once, and injects a fault after a third of them. Returns the schema name of
+/// each id.
 fn register_during(nodes: &[Registry], fault: impl FnOnce()) -> BTreeMap<i64, String> {
     let ids = Mutex::new(BTreeMap::from([(1, "First".to_owned())]));
     let (progress, registered) = std::sync::mpsc::sync_channel(0);
@@ -50,7 +51,7 @@ fn register_during(nodes: &[Registry], fault: impl FnOnce()) -> BTreeMap<i64, St
                     let name = format!("S{writer}_{number}");
                     let id = register(nodes, writer, &name);
                     assert_eq!(ids.lock().unwrap().insert(id, name), None, "id {id}");
-                    // Fails once the fault has begun.
+                    // The send fails once the fault has begun, because the receiver is dropped then.
                     let _ = progress.send(());
                 }
             });

@@ -125,7 +125,7 @@ async fn s03_all_nodes_tell_the_same_also_when_some_are_gone() {
     for (at, name) in through.into_iter().enumerate() {
         let client = cluster.client(at + 1).await;
         client.create_topic(&topic(name, 4)).await.unwrap();
-        // Read your writes, on the node that was asked.
+        // The node that handled the request already lists the topic (read-your-writes).
         let told = cluster.told(at + 1, &[name]).await;
         assert_eq!(told.partitions.len(), 4, "{told:?}");
     }
@@ -145,7 +145,7 @@ async fn s03_all_nodes_tell_the_same_also_when_some_are_gone() {
     assert!(told.partitions.values().all(|p| p.leader != 2), "{told:#?}");
     one_controller(&cluster, &[1, 3]).await;
 
-    // Without a quorum what was committed is still told, and no change is claimed.
+    // Without a quorum, the node still serves the committed metadata, and refuses changes.
     cluster.kill(1);
     let alone = cluster.told(3, &through).await;
     assert_eq!(alone.partitions, told.partitions);
@@ -179,7 +179,7 @@ async fn s05_a_list_of_one_is_a_node_of_its_own() {
     let written = crate::wire::produce(&connection, "own", record()).await;
     assert_eq!(written, Some((0, 0)));
     node.kill();
-    // Who belongs to the cluster stands in its metadata now.
+    // No `--voters` is needed, because the node's metadata now records the cluster's members.
     let node = Node::start(&data);
     let connection = chronik_client::Connection::connect(&node.kafka)
         .await
@@ -292,13 +292,13 @@ async fn s10_every_node_is_killed_in_turn_and_nothing_acknowledged_is_lost() {
     admin.create_topic(&topic(TOPIC.0, TOPIC.1)).await.unwrap();
     let load = Workload::new(TOPIC.0, TOPIC.1);
     let stop = watch::Sender::new(false);
-    // It knows one node, and is never started again.
+    // The producer has one bootstrap address, and is never restarted.
     let writer = workload::write(cluster.client(1).await, load.clone(), stop.subscribe());
     let writer = tokio::spawn(writer);
     for id in 1..=3 {
         workload::progress(&load, 200).await;
         cluster.kill(id);
-        // Longer than what was on its way when the node went.
+        // Waits for more records than were in flight when the node was killed.
         workload::progress(&load, 1000).await;
         cluster.restart(id);
         let whole = |told: &Told| told.brokers.len() == 3 && told.in_sync(3);
@@ -334,7 +334,7 @@ async fn s11_members_behind_different_nodes_are_one_group_and_outlive_its_coordi
     cluster.kill(coordinator.unwrap());
     new_commits(&group).await;
     stable(&members).await;
-    // Who took over had most of the log in its memory.
+    // The new coordinator already had most of the log in memory.
     let next = client.describe_group("one").await.unwrap().coordinator;
     let next = (1..=3).find(|id| cluster.address(*id) == next);
     let loaded = "event=\"group_shard_loaded\"";
@@ -351,7 +351,7 @@ async fn s11_members_behind_different_nodes_are_one_group_and_outlive_its_coordi
     group.check_offsets(&client).await.unwrap();
 }
 
-/// Waits until the members share all six partitions in one generation, each once.
+/// Waits until all members are in one generation, and each of the six partitions is assigned exactly once.
 async fn stable(members: &[Member]) {
     let shared = async {
         loop {

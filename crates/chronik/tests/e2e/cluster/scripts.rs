@@ -1,4 +1,4 @@
-//! `tests/cluster/start.sh` and `stop.sh`, on ports of the test's own.
+//! Runs `tests/cluster/start.sh` and `stop.sh` on ports that the test has reserved.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use chronik_client::{Client, NewTopic};
 
 use crate::node::{Reserved, data_dir};
 
-/// Three ports, with what keeps them ours.
+/// Reserves three ports; returns the reservations and the ports as a list.
 fn ports() -> (Vec<Reserved>, String) {
     let reserved: Vec<_> = (0..3).map(|_| Reserved::new().unwrap()).collect();
     let ports = reserved.iter().map(|r| r.address.port().to_string());
@@ -15,7 +15,7 @@ fn ports() -> (Vec<Reserved>, String) {
     (reserved, ports)
 }
 
-/// Stops the cluster also when the test fails.
+/// Runs the scripts, and stops the cluster on drop, even if the test fails.
 struct Scripts<'a> {
     dir: &'a Path,
     ports: [String; 3],
@@ -86,7 +86,7 @@ async fn s13_the_scripts_start_three_nodes_that_tell_their_milestones_and_stop_t
         assert!(log.matches("event=\"stage\"").count() >= 4, "{log}");
     }
 
-    // What runs goes on, and what was stopped comes back.
+    // `start.sh` leaves running nodes alone, and restarts the stopped one.
     let (stopped, said) = scripts.run("stop.sh", &["2"]);
     assert!(stopped, "{said}");
     let (started, again) = scripts.run("start.sh", &[]);

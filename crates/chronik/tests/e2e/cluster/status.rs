@@ -1,4 +1,4 @@
-//! How a cluster is, as its nodes tell it and as `chronik cluster status` shows it.
+//! A cluster's health, as its nodes report it and as `chronik cluster status` shows it.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
@@ -98,7 +98,7 @@ async fn a_lone_node_is_a_healthy_cluster() {
     assert!(said(&output.stderr).contains("connection refused by"));
 }
 
-/// Looks until the cluster is as wanted.
+/// Polls the status until `wanted` accepts it.
 fn until(what: &str, bootstrap: &str, wanted: impl Fn(&Value) -> bool) -> Value {
     let started = Instant::now();
     loop {
@@ -194,7 +194,7 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
         );
     }
 
-    // One is gone, and not the one that would tell.
+    // Kills a node other than the controller.
     let leader = usize::try_from(leader.get()).unwrap();
     let others: Vec<_> = (1..=3).filter(|id| *id != leader).collect();
     let gone = others[0];
@@ -214,7 +214,7 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
         named,
     );
 
-    // It comes back, and has to be asked to lead again.
+    // The node rejoins, but leads again only after an election is requested.
     cluster.restart(gone);
     until("all are in sync again", &all, |told| {
         told["healthy"] == true
@@ -232,7 +232,7 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
         assert_eq!(partition.leader, partition.replicas.first().copied());
     }
 
-    // One of three cannot lead, and says so.
+    // One voter of three cannot elect a quorum leader, and the status says so.
     cluster.kill(gone);
     cluster.kill(leader);
     let leaderless = |told: &Value| {
@@ -242,7 +242,7 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
     let last = cluster.address(others[1]);
     let told = until("the last node misses a leader", &last, leaderless);
     assert_eq!(told["metadata"], Value::Null);
-    // Nobody is there to fence it.
+    // The killed controller is not fenced, because no controller remains to fence it.
     assert_eq!(told["nodes"][leader - 1]["state"], "no answer", "{told:#}");
 }
 
@@ -254,14 +254,14 @@ async fn a_node_that_has_begun_a_cluster_of_its_own_is_told_by_the_status() {
     let (address, data) = (cluster.address(3), cluster.data_dir(3));
     let internal = cluster.internal[2].clone();
     let itself = format!("3@{internal}");
-    // By itself it would not listen for nodes that it does not know of.
+    // Without `--internal-listen`, a single node would not listen for other nodes.
     let alone = ["--voters", &itself, "--internal-listen", &internal];
     let mut apart = cluster.process(3, &address, &data, &alone);
     cluster.nodes.logs.push((3, Log::clone(&apart.log)));
     apart.until_ready();
     let told = "node 3 is in another cluster";
 
-    // Whichever of the two is asked first.
+    // The problem is reported whichever of the two clusters is the first bootstrap address.
     for [first, second] in [[1, 3], [3, 1]] {
         let both = [first, second].map(|id| cluster.address(id)).join(",");
         let other = match first {
@@ -272,7 +272,7 @@ async fn a_node_that_has_begun_a_cluster_of_its_own_is_told_by_the_status() {
             told["healthy"] == false && told["problems"].to_string().contains(&other)
         });
     }
-    // Nobody comes to make up a missing node.
+    // The status reports that fewer nodes have registered than `--nodes` expects.
     let output = status(&address, &["--nodes", "3"]);
     let text = said(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{text}");
@@ -288,17 +288,17 @@ async fn a_node_that_has_begun_a_cluster_of_its_own_is_told_by_the_status() {
     cluster.assert_told(told, may).await;
 }
 
-/// Without a quorum the node stays in the stage that many partitions only make long.
+/// Without a quorum, the node stays in a startup stage that otherwise lasts long only with many partitions.
 #[test]
 fn a_restarted_node_is_not_ready_although_the_metadata_lists_it_as_active() {
     let mut cluster = Cluster::start();
     let all = cluster.kafka.join(",");
     assert!(status(&all, &["--wait-healthy", "60s"]).status.success());
-    // A restarted node may not know that the last entries were committed.
+    // Adds further metadata entries, because a restarted node may not know that the last ones were committed.
     for name in ["a", "b", "c"] {
         cluster.node(1).run(&format!("topic create {name}"), "");
     }
-    // Both stop first, so that neither is fenced.
+    // Nodes 2 and 3 are paused before either is killed, so that neither is fenced.
     let nodes = [2, 3].map(|id| cluster.take(id));
     for node in &nodes {
         node.pause().unwrap();

@@ -1,4 +1,4 @@
-//! Reassignments under Kafka's replication throttles, and the metrics that they move.
+//! Reassignments under Kafka's replication throttles, and the metrics that report them.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,8 @@ fn set(cluster: &Cluster, scope: &str, setting: &str) {
     assert_eq!(code, Some(0), "{output}");
 }
 
-/// Adds node 3 to a partition of nodes 1 and 2 while it is written to, throttled on one side.
+/// Adds node 3 to a partition on nodes 1 and 2 while it is written to, with a throttle on the leader or the follower
+/// side.
 async fn add_a_replica(side: &str, throttled_node: usize) {
     let cluster = Cluster::start();
     let leader = cluster.connect(1).await;
@@ -37,7 +38,7 @@ async fn add_a_replica(side: &str, throttled_node: usize) {
         let written = wire::produce(&leader, TOPIC, batch).await;
         assert_eq!(written.map(|(code, _)| code), Some(0));
     };
-    // The in-sync follower is listed too.
+    // The in-sync follower is in the list of throttled replicas too, but a rate of 0 must not block these writes.
     for _ in 0..BATCHES {
         write(BATCH_BYTES).await;
     }
@@ -60,7 +61,7 @@ async fn add_a_replica(side: &str, throttled_node: usize) {
         }
     };
     in_time("the end of the reassignment", moved).await;
-    // A slow machine only makes it longer.
+    // This is a lower bound, so a slow machine cannot fail it.
     assert!(started.elapsed() > Duration::from_millis(1700));
     assert!(throttled() >= f64::from(BATCHES * BATCH_BYTES));
     assert!(of_leader("chronik_isr_expands_total") > expands);

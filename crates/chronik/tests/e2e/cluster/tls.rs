@@ -1,4 +1,5 @@
-//! TLS between nodes: switching it on by rolling restarts, nodes that do not fit in, and renewals.
+//! TLS between nodes: enabling it by rolling restarts, refusing nodes with other TLS settings, and renewing
+//! certificates.
 
 use std::path::{Path, PathBuf};
 

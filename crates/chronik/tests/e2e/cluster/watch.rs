@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::{Cluster, DEADLINE};
 use crate::node::ended;
 
-/// One that runs.
+/// A running `cluster status --watch` process.
 struct Watch {
     child: Child,
     lines: mpsc::Receiver<String>,
@@ -30,14 +30,14 @@ impl Watch {
         let (sender, lines) = mpsc::channel();
         std::thread::spawn(move || {
             for line in stdout.lines().map_while(Result::ok) {
-                // A test that has failed reads no more.
+                // The send fails if the test has already failed and dropped the receiver.
                 let _ = sender.send(line);
             }
         });
         Self { child, lines }
     }
 
-    /// Waits for a line that is as wanted.
+    /// Waits for a line that `is_wanted` accepts.
     fn until(&self, what: &str, is_so: impl Fn(&str) -> bool) {
         let deadline = Instant::now() + DEADLINE;
         let mut seen = Vec::new();
@@ -52,7 +52,7 @@ impl Watch {
         }
     }
 
-    /// Interrupts it; its exit code, and what it had still to say.
+    /// Sends a signal to the process; returns its exit code and its remaining output.
     fn end(mut self, signal: Signal) -> (Option<i32>, Vec<String>) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
         let code = ended(&mut self.child);
@@ -67,7 +67,7 @@ impl Drop for Watch {
     }
 }
 
-/// Each line is a whole answer, with its time.
+/// Parses a line, which is a complete status with its time.
 fn read(line: &str) -> Value {
     let told: Value = serde_json::from_str(line).unwrap();
     assert!(told["time"].is_string(), "{told:#}");

@@ -22,7 +22,7 @@ async fn assert_described(node: &Node, (kind, name): (i8, &str), expected: &[(&s
     assert_eq!(described.collect::<Vec<_>>(), expected);
 }
 
-/// MirrorMaker 2 copies the settings of a topic whose source is neither static nor the default.
+/// The source matters because MirrorMaker 2 copies every topic setting whose source is neither static nor the default.
 #[tokio::test]
 async fn what_the_cluster_took_from_a_nodes_settings_is_static_and_outlasts_them() {
     let dir = data_dir();

@@ -32,7 +32,7 @@ fn json_of(node: &crate::node::Node, line: &str) -> Value {
     serde_json::from_str(text.lines().next().unwrap()).unwrap()
 }
 
-/// The problems and the warnings about the group, which must be the same in every place.
+/// Returns the problems and warnings about the group, and checks that the commands and the console agree on them.
 #[track_caller]
 fn findings(node: &crate::node::Node) -> Value {
     let browser = Browser::new(node, &[]);
@@ -95,7 +95,7 @@ async fn a_group_that_drops_dead_letters_is_a_problem_until_the_cause_is_removed
         "share group workers will drop its dead letters: the topic dlq.jobs does not exist";
     assert_eq!(findings(&node), json!([[], [warning]]));
 
-    // Only a write shows this fault.
+    // A topic limit that is too small is detected only when a dead letter is written.
     node.run(
         &format!("topic create dlq.jobs {enabled} --config max.message.bytes=100"),
         "",

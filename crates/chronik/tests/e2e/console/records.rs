@@ -156,7 +156,7 @@ fn a_copy_keeps_the_bytes_ends_in_its_own_topic_and_lists_what_failed() {
         "POST /topics",
         json!({ "name": "small", "configs": { "max.message.bytes": "500" } }),
     );
-    // One record fits only with compression, and another not at all.
+    // One record fits `max.message.bytes` only with compression, and another does not fit at all.
     let noise: Vec<_> = (1..400_u64)
         .map(|n| (n.pow(5) % 9973).to_string())
         .collect();
@@ -188,7 +188,7 @@ async fn aborted_and_open_records_are_marked_and_not_copied() {
         let delivery = producer.send("orders", PartitionId::new(0), record).await;
         delivery.unwrap().await.unwrap();
     };
-    // The second pair is above the last stable offset.
+    // The second pair of transactions is above the last stable offset.
     for is_held in [false, true] {
         write(&mut quick, "committed").await;
         quick.commit().await.unwrap();

@@ -10,7 +10,7 @@ use crate::node::{BINARY, Node, data_dir};
 use crate::registry::{FLAGS, Registry};
 
 const FIELDS: &str = r#"{"name":"id","type":"long"},{"name":"total","type":{"type":"bytes","logicalType":"decimal","precision":24,"scale":2}}"#;
-/// As doubles, the two ids are equal.
+/// Two orders whose ids would be equal if they were parsed as doubles.
 const ORDERS: [&str; 2] = [
     r#"{"id":9007199254740993,"total":12345678901234567890.10}"#,
     r#"{"id":9007199254740992,"total":1.50}"#,
@@ -173,7 +173,7 @@ fn subjects_are_paged_checked_compared_and_deleted() {
             "compatibility": "FORWARD", "has_own_compatibility": true,
         })
     );
-    // An empty name would be the registry as a whole.
+    // An empty name is refused, because it would address the whole registry.
     assert_eq!(
         browser.error(
             "PUT /subject/compatibility?name=",
@@ -345,7 +345,7 @@ fn acls_apply_to_both_kinds_of_registry_and_an_outage_leaves_the_bytes() {
     std::fs::write(&password, "rotated").unwrap();
     assert_eq!(admin.get("/subjects")["total"], 2);
 
-    // A registry that hangs costs a scan one wait, and none of its records.
+    // If the registry hangs, a scan waits for it only once and still returns all records.
     for _ in 0..10 {
         admin.ok(
             "POST /topics/mine/records",

@@ -1,4 +1,4 @@
-//! Sessions behind a load balancer, which sends each request to another node.
+//! Sessions behind a load balancer, which sends each request to a different node.
 
 use chronik_testkit::{Addresses, Cluster};
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::Browser;
 use crate::node::{BINARY, data_dir};
 
-/// The same browser, with its next request at another node.
+/// Returns the same browser, directed at another node.
 fn at(cluster: &Cluster, id: usize, browser: &Browser) -> Browser {
     Browser {
         address: cluster.node(id).unwrap().http.clone(),
@@ -67,7 +67,8 @@ fn a_session_works_on_every_node_while_a_majority_holds_it_and_a_logout_ends_it_
     first.resume().unwrap();
     assert_eq!(statuses(&ended), [401; 3]);
 
-    // The session outlives the node of its login. One holder alone might have missed a logout.
+    // The session survives the loss of the node that created it. A single remaining holder rejects it, because that
+    // node might have missed a logout.
     cluster.take(1).unwrap().kill().unwrap();
     assert_eq!([2, 3].map(|id| status(&cluster, id, &kept)), [200; 2]);
     cluster.start(1).unwrap();

@@ -183,7 +183,7 @@ fn a_preview_uses_the_defaults_of_every_node_and_names_what_it_cannot_see() {
         browser.ok(&format!("POST {path}"), json!({ "configs": { name: "0" } }))
     };
     let records = |path, name| column(&preview(path, name)["deletions"], "records");
-    // A node that is behind does not know the topic yet.
+    // Waits until every node knows the topic, because a node may lag behind the controller.
     for (_, node) in cluster.running() {
         first_item(&Browser::new(node, &[]), "/topics", Value::is_object);
     }

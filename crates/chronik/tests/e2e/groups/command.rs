@@ -11,12 +11,12 @@ use super::{As, commit, committed, connect, join_alone, join_and_take, join_requ
 use crate::node::{Node, data_dir};
 use crate::wire::{batch, create_topic, produce};
 
-/// Runs `chronik group`; its exit code and what it printed.
+/// Runs `chronik group`; returns its exit code and output.
 fn group(node: &Node, args: &[&str]) -> (Option<i32>, String) {
     node.command(&[&["group"], args].concat())
 }
 
-/// The same with `--json`, where all is well.
+/// Runs `chronik group` with `--json`, expects success, and parses the output.
 fn told(node: &Node, args: &[&str]) -> Value {
     let (code, text) = group(node, &[args, &["--json"]].concat());
     assert_eq!(code, Some(0), "{text}");
@@ -29,7 +29,7 @@ fn has_row(text: &str, cells: &[&str]) -> bool {
     rows.any(|row| row.eq(cells.iter().copied()))
 }
 
-/// The first records of partition 0.
+/// Writes `count` records to partition 0, which must be empty.
 async fn write(connection: &Connection, topic: &str, count: i64) {
     for offset in 0..count {
         let written = produce(connection, topic, batch(Codec::None, b"value")).await;
@@ -37,7 +37,7 @@ async fn write(connection: &Connection, topic: &str, count: i64) {
     }
 }
 
-/// Five records, of which a group has read three before its only member left.
+/// Writes five records. The group's only member commits offset 3 and leaves.
 async fn read_three_of_five(connection: &Connection, name: &str) {
     create_topic(connection, "read", &[]).await;
     write(connection, "read", 5).await;
@@ -121,7 +121,7 @@ async fn a_group_without_members_is_listed_described_reset_and_deleted() {
     let done = told(&node, &[&all[..], &["--to", "4"]].concat());
     let row = json!({"topic": "read", "partition": 0, "before": 0, "asked": 4, "after": 4});
     assert_eq!(done, json!({"executed": true, "offsets": [row]}));
-    // There is nothing before the start and behind the end.
+    // Offsets are clamped to the start and the end of the log.
     let (_, text) = reset(&["--topic", "read", "--shift-by", "-99999"]);
     let said = "read-0: offset -99995 is out of range; using the earliest offset, 0\n";
     assert!(text.contains(said), "{text}");
@@ -182,7 +182,7 @@ async fn a_group_with_members_is_neither_reset_nor_deleted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew_is_told_so() {
-    // Version 0, one topic "anew", its partitions 0 and 1, no further data.
+    // An assignment in version 0: partitions 0 and 1 of the topic "anew", and no user data.
     const BOTH: &[u8] = b"\0\0\0\0\0\x01\0\x04anew\0\0\0\x02\0\0\0\0\0\0\0\x01\xff\xff\xff\xff";
     let dir = data_dir();
     let node = start(&dir);
@@ -205,10 +205,10 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
 
     topic(&["create", "anew", "--partitions", "1"]);
     write(&connection, "anew", 2).await;
-    // The deletion's preview has asked too.
+    // The preview of the topic's deletion also sent ListOffsets, so the count does not start at zero.
     let asked_for_ends = "chronik_requests_total{api=\"ListOffsets\"}";
     let asked_before = node.metrics().value(asked_for_ends);
-    // The consumer has not noticed.
+    // The consumer has not noticed that the topic was recreated, and commits its old offset.
     assert_eq!(commit(&connection, "late", who, "anew", 5).await, "NONE");
     for (part, said) in [
         ("--state", "group late: Stable"),
@@ -240,7 +240,7 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
     let members = "chronik_group_members{group=\"late\",state=\"Stable\"}";
     assert_eq!(metrics.value(members), Some(1.0), "{metrics}");
 
-    // The command that the text advises does what it says.
+    // The command that the output advises resets the offset.
     leave(&connection, "late", member).await;
     let advised = text.split('`').nth(1).unwrap();
     let reset = Command::new(env!("CARGO_BIN_EXE_chronik"))
@@ -282,7 +282,7 @@ async fn lag_does_not_count_records_below_the_log_start() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lag_includes_an_assigned_partition_without_a_commit_in_the_commands_and_the_console() {
-    // Version 0, one topic "read", its partitions 0 and 1, no further data.
+    // An assignment in version 0: partitions 0 and 1 of the topic "read", and no user data.
     const BOTH: &[u8] = b"\0\0\0\0\0\x01\0\x04read\0\0\0\x02\0\0\0\0\0\0\0\x01\xff\xff\xff\xff";
     let dir = data_dir();
     let node = start(&dir);
@@ -332,7 +332,7 @@ async fn the_offsets_of_one_topic_are_deleted_and_the_others_stay() {
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("no committed offsets for read"), "{text}");
 
-    // Version 0, one topic "kept", no further data.
+    // A subscription in version 0: the topic "kept", and no user data.
     let subscription = Bytes::from_static(b"\0\0\0\0\0\x01\0\x04kept\xff\xff\xff\xff");
     let join = join_request("g", "", subscription);
     assert_eq!(connection.call(&join, 3).await.unwrap().error_code, 0);

@@ -1,4 +1,4 @@
-//! A disk that has lost a part of what groups have committed: the rest is served.
+//! A disk has lost some of the groups' committed offsets, and the coordinator serves the rest.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use crate::mistakes::spoil;
 use crate::node::{Node, data_dir};
 use crate::wire::create_topic;
 
-/// What group "a" has committed: it is kept in partition 47 of 50, and "b" in the next.
+/// Returns the segment with the commits of group "a", which is in partition 47 of 50. Group "b" is in the next
+/// partition.
 fn log_of_a(dir: &tempfile::TempDir) -> PathBuf {
     let partition = dir.path().join("data/__consumer_offsets-47");
     partition.join("00000000000000000000.log")
@@ -36,7 +37,7 @@ async fn a_damaged_commit_is_passed_over_and_the_one_before_counts_again() {
     let mut bytes = std::fs::read(log_of_a(&dir)).unwrap();
     let batches = BatchIter::new(&bytes).map(|batch| batch.unwrap().0);
     let batches: Vec<usize> = batches.collect();
-    // One that does not even say where the next begins, and the last word about "t".
+    // Damages the header of one batch, so that the start of the next is unknown, and the last commit for "t".
     bytes[batches[50] + 16] = 99;
     let last = bytes.len() - 10;
     bytes[last] ^= 1;
@@ -60,7 +61,7 @@ async fn a_damaged_commit_is_passed_over_and_the_one_before_counts_again() {
     assert!(in_time.is_ok(), "{} lines tell of it", count());
     assert_eq!(count(), 2);
 
-    // What comes now lies behind the damage.
+    // A new commit is written after the damage, and must survive a restart.
     assert_eq!(commit(&connection, "a", NOBODY, "t", 200).await, "NONE");
     node.kill();
     let node = start(&dir);

@@ -82,7 +82,7 @@ impl Member {
         }
     }
 
-    /// The outcome of the acknowledgements, and the acquired records.
+    /// Sends a ShareFetch; returns the outcome of the acknowledgements, and the acquired records.
     async fn send(&mut self, request: m::ShareFetchRequest) -> (&'static str, Ranges<i16>) {
         let response = self.connection.call(&request, 2).await.unwrap();
         if response.error_code != 0 {
@@ -100,7 +100,7 @@ impl Member {
         self.send(self.request(acknowledgements, 0)).await.0
     }
 
-    /// Waits for at most so many records.
+    /// Waits for records, and acquires at most this many.
     async fn acquire(&mut self, records: i32) -> Ranges<i16> {
         let request = m::ShareFetchRequest {
             max_wait_ms: 20_000,
@@ -137,7 +137,7 @@ async fn heartbeat(
     tokio::time::timeout(READ_MAX, sent).await.unwrap()
 }
 
-/// One batch whose values are their positions as text.
+/// Builds one batch in which each record's value is its index, as text.
 fn jobs(count: usize) -> Bytes {
     let mut batch = BatchBuilder::new(Codec::Gzip);
     for job in 0..count {
@@ -153,7 +153,8 @@ fn jobs(count: usize) -> Bytes {
     batch.build().unwrap()
 }
 
-/// A node with ten records in `jobs`, which the group reads from the start with these further settings.
+/// Starts a node with ten records in `jobs`. The group is configured to read from the start, and with these further
+/// settings.
 async fn with_jobs(dir: &tempfile::TempDir, settings: &str) -> (Node, Connection) {
     let node = start(dir);
     let connection = connect(&node).await;
@@ -166,7 +167,7 @@ async fn with_jobs(dir: &tempfile::TempDir, settings: &str) -> (Node, Connection
     (node, connection)
 }
 
-/// The start offset and the lag.
+/// Returns the group's start offset and lag for each partition.
 async fn progress(connection: &Connection) -> Vec<(i64, i64)> {
     let group = m::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
         group_id: GROUP.into(),
@@ -381,7 +382,7 @@ async fn a_leader_keeps_its_acquisitions_through_the_kill_of_the_coordinator() {
         timeout_ms: 30_000,
         ..Default::default()
     };
-    // The coordinator knows the topic once it has created it.
+    // The topic is created through the coordinator, so that the coordinator knows it at once.
     let to_coordinator = Connection::connect(cluster.addresses.kafka_of(coordinator))
         .await
         .unwrap();

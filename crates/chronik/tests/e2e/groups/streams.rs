@@ -19,7 +19,7 @@ fn beat(member_epoch: i32) -> Beat {
     }
 }
 
-/// Reads `words`, and counts behind a repartition topic.
+/// Builds the join request of a topology that reads `words`, repartitions the records, and counts them.
 fn join(cleanup_policy: &str) -> Beat {
     let internal = |name: &str, policy: &str| TopicInfo {
         name: name.into(),

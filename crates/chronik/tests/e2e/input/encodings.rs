@@ -8,7 +8,7 @@ use chronik_testkit::Launcher;
 
 use crate::node::{BINARY, Node, data_dir};
 
-/// As Windows PowerShell writes a text.
+/// Encodes text as Windows PowerShell does: UTF-16LE with a byte order mark and CRLF.
 fn utf16(text: &str) -> Vec<u8> {
     let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()

@@ -1,4 +1,4 @@
-//! What a move leaves behind is named, and what can heal is retried.
+//! The cut-over of a migration reports what it leaves behind, and retries errors that can go away.
 
 use chronik_protocol::generated::EndTxnRequest;
 use chronik_types::{ErrorCode, TransactionVersion};
@@ -10,7 +10,7 @@ use crate::bench::connect;
 use crate::node::{Node, data_dir};
 use crate::transactions::{Topic, producer};
 
-/// The names of the findings whose text has this part.
+/// Returns the names listed by the findings whose text contains `part`.
 fn named(result: &Value, part: &str) -> Value {
     let findings = result["findings"].as_array().unwrap().iter();
     let found = findings.filter(|it| it["text"].as_str().unwrap().contains(part));
@@ -146,7 +146,7 @@ fn a_partition_whose_source_has_lost_records_is_stopped_and_the_stalest() {
     );
     pair.source.terminate();
     pair.source = Node::start(&copy);
-    // Partition 0 is shorter than its copy, and partition 1 as long.
+    // At the source, partition 0 is now shorter than its copy, and partition 1 has the same length but another record.
     pair.source.run("produce orders --partition 1", "other\n");
     let status = pair.succeeds("status --json").json(0);
     assert_eq!(
@@ -266,7 +266,7 @@ async fn a_repeated_commit_has_the_outcome_that_it_has_at_the_source() {
         [expected; 2]
     );
 
-    // Both clusters give this id their first producer id.
+    // Both clusters assign their first producer id to this transactional id.
     let (topic, mut next) = (
         topic.at(&target),
         producer(&target, "one", TransactionVersion::V1).await,

@@ -1,4 +1,4 @@
-//! What a running copy follows beside the records.
+//! What a running `migrate copy` keeps in sync besides the records.
 
 use std::time::{Duration, Instant};
 
@@ -57,7 +57,7 @@ fn new_topics_partitions_and_settings_follow_and_a_conflict_stops_only_its_topic
     until("the setting", || says(target, describe, "123456789"));
     assert!(says(target, describe, "777777"));
 
-    // The remedy for a topic that has stopped needs no restart.
+    // Deleting the copy, which is the remedy for a stopped topic, works without restarting the command.
     target.run("topic delete app-2", "");
     until("the deleted copy", || has_record(target, "app-2", "second"));
     let metric = |name: &str| {
@@ -113,7 +113,7 @@ async fn offsets_follow_until_the_promotion() {
     pair.succeeds("promote orders");
     commit(&target, "billing", 2).await;
     commit(&source, "billing", 3).await;
-    // Two changes show that a whole round has passed since those commits.
+    // Two further synced changes prove that a whole sync round has run since the commits above.
     for (value, offset) in [("b\n", 2), ("c\n", 3)] {
         assert_eq!(pair.source.run(take, ""), value);
         until("the other topic", || {
@@ -213,7 +213,7 @@ fn a_copy_keeps_to_its_rate() {
     assert_eq!(pair.run("copy orders --once --rate 50").code, Some(2));
     let copied = pair.run("copy orders --once --rate 100kB --json").json(0);
     let (bytes, millis) = (&copied["bytes"], &copied["elapsed_ms"]);
-    // The last response and the credit are not waited for.
+    // The time is below 2 s, because the rate limit does not delay the initial credit or the last response.
     assert!(
         bytes.as_u64() > Some(200_000) && millis.as_u64() > Some(1_400),
         "{copied}"

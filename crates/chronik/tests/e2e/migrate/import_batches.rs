@@ -1,4 +1,5 @@
-//! ImportBatches on the wire, and logs that only it can make: with long gaps, or compacted in a chosen way.
+//! ImportBatches on the wire, and logs that only this API can create: with long offset gaps, or compacted in a chosen
+//! way.
 
 use bytes::Bytes;
 use chronik_client::{ConfigChange, Connection, IfMissing};
@@ -33,7 +34,7 @@ impl Importing {
         }
     }
 
-    /// The log's start and end, or the error.
+    /// Imports batches; returns the log's start and end offsets, or the error.
     async fn import(&self, end: i64, start: i64, batches: &[Bytes]) -> Result<(i64, i64), String> {
         let request = ImportBatchesRequest {
             timeout_ms: 30_000,
@@ -67,7 +68,7 @@ fn build(mut builder: BatchBuilder, key: &str, value: Option<&str>) -> Bytes {
     builder.build().unwrap()
 }
 
-/// A batch with other bytes at a position, and a CRC that fits.
+/// Returns a batch with `bytes` written at a position, and with a matching CRC.
 fn altered(batch: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
     let mut batch = batch.to_vec();
     batch[at..at + bytes.len()].copy_from_slice(bytes);
@@ -162,7 +163,7 @@ async fn a_promotion_aborts_the_transaction_that_a_running_copy_has_left_open() 
         .import(1, 0, &[build(late.transactional(), "k", Some("late"))])
         .await;
     assert_eq!(imported, Ok((0, 2)));
-    // The switch of a promotion that was killed right afterwards.
+    // Changes the topic's settings like a promotion that was killed right after that step.
     let client = connect(&pair.target).await;
     let configs = client.describe_topic_configs("orders").await.unwrap();
     let source = configs.into_iter().find(|it| it.name == SOURCE).unwrap();
@@ -229,14 +230,14 @@ async fn compacted_topics_are_compared_by_last_values_and_a_missed_tombstone_sto
         record(5, "missed", Some("1")),
         record(7, "last", Some("1")),
     ];
-    // The source has compacted all that it can, and the target nothing.
+    // The source is fully compacted, and the target is not compacted at all.
     let compacted = [2, 4].map(|at| log[at].clone());
     original.import(0, 0, &compacted).await.unwrap();
     copy.import(0, 0, &log[..5]).await.unwrap();
     let verified = pair.run("verify t --json").json(0);
     assert_eq!(verified["topics"][0]["records"], 2);
 
-    // The tombstone at offset 6 came and went while nothing was copied.
+    // The tombstone at offset 6 was written and compacted away while no copy was running.
     copy.import(5, 0, &log[5..6]).await.unwrap();
     original.import(5, 0, &log[6..]).await.unwrap();
     let reason = "t-0 at offset 5: the key \"missed\" is deleted at the source";

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{AUTHORIZER, Pair};
 
-/// The names of the one finding whose text has this part.
+/// Returns the names listed by the only finding whose text contains `part`.
 #[track_caller]
 fn names(plan: &Value, is_blocker: bool, part: &str) -> Value {
     let findings = plan["findings"].as_array().unwrap().iter();

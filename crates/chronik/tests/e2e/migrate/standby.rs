@@ -1,4 +1,4 @@
-//! A forced promotion, and the way back.
+//! A forced promotion, and the return to the source with `migrate back`.
 
 use chronik_types::TransactionVersion;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! A `_schemas` with corrupt, unreadable or transactional records.
+//! A `_schemas` topic with corrupt, unreadable or transactional records.
 
 use chronik_client::{Client, ProducerRecord, TransactionalProducer};
 use chronik_protocol::BatchIter;

@@ -7,14 +7,14 @@ use super::super::{Cluster, Told, in_time, pause, topic};
 use super::impatient;
 use crate::wire::{batch, produce, read_all};
 
-/// The first command in a message that needs nothing filled in.
+/// Returns the first command in a message that has no placeholder to fill in.
 fn command_in(message: &str) -> Option<&str> {
     let commands = message.split('`').skip(1).step_by(2);
     let mut commands = commands.filter(|command| !command.contains("TOPIC"));
     commands.next()?.strip_prefix("chronik ")
 }
 
-/// Runs a command, and then the one that each refusal names.
+/// Runs a command. If it is refused, runs the command that the refusal suggests, and so on.
 fn obey(cluster: &Cluster, command: &str, transcript: &mut Vec<String>) {
     let mut args: Vec<_> = command.split(' ').collect();
     match args[1] {
@@ -70,7 +70,7 @@ pub(super) async fn create(cluster: &Cluster, name: &str, replicas: &str) {
     cluster.node(1).run(&format!("produce {name}"), "before\n");
 }
 
-/// The values of a topic that node 1 leads, after one more was written.
+/// Writes one more record to a topic that node 1 leads, and returns all values of the topic.
 async fn after_a_write(cluster: &Cluster, name: &str) -> Vec<String> {
     let connection = cluster.connect(1).await;
     let written = produce(&connection, name, batch(Codec::None, b"after")).await;
@@ -81,14 +81,14 @@ async fn after_a_write(cluster: &Cluster, name: &str) -> Vec<String> {
         .collect()
 }
 
-/// Both nodes stop before either is killed, so that neither is fenced.
+/// Pauses nodes 2 and 3 before killing either, so that neither is fenced.
 fn lose_the_majority(cluster: &mut Cluster) {
     let lost = [2, 3].map(|id| cluster.take(id));
     lost.iter().for_each(|node| node.pause().unwrap());
     lost.into_iter().for_each(crate::node::Node::kill);
 }
 
-/// The recovery is refused while node 1 still remembers a controller.
+/// Retries `cluster recover`, which is refused while node 1 still remembers a controller.
 async fn recover(cluster: &Cluster) {
     let recovered = async {
         while cluster.node(1).command(&["cluster", "recover", "--yes"]).0 != Some(0) {
@@ -133,7 +133,7 @@ async fn an_unclean_election_prefers_a_stale_survivor_to_an_empty_replacement() 
     cluster.restart(1);
     cluster.restart(2);
 
-    // The node that is asked has the empty log, and needs the other's report.
+    // Node 2, which gets the request, has the empty log, so it needs node 1's report on its log.
     cluster.node(2).run("cluster elect-leaders --unclean", "");
     cluster.until_all_tell(&[1, 2, 3], &["stale"], whole).await;
     assert_eq!(after_a_write(&cluster, "stale").await, ["before", "after"]);

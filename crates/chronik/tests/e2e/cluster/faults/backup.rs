@@ -1,4 +1,4 @@
-//! The backup of a cluster whose nodes do not share the store, or lose a partition.
+//! Tests the backup of a cluster whose nodes do not share a store, or that loses a partition.
 
 use serde_json::{Value, json};
 

@@ -26,7 +26,7 @@ async fn clocks_are_a_minute_apart_while_a_controller_is_killed() {
         let apart = ahead(next) - ahead(one);
         assert!((50_000..70_000).contains(&apart), "{told:#}");
     }
-    // They are compared with that of the controller.
+    // The clocks are compared with the controller's, so two nodes are reported.
     let notes = told["notes"].to_string();
     assert_eq!(notes.matches("the clock of node").count(), 2, "{told:#}");
 
@@ -63,7 +63,8 @@ async fn a_node_whose_clock_is_a_month_ahead_deletes_nothing_by_time() {
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
         partitions.push(*led);
     }
-    // The younger record is deleted by size no sooner than the older one would be by time.
+    // Retention by size deletes the newer record no sooner than retention by time would delete the older one, so this
+    // wait is long enough.
     cluster
         .until_told(1, "event=\"retention\" topic=by-size")
         .await;

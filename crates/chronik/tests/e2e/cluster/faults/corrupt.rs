@@ -1,4 +1,4 @@
-//! Changed bytes in segments: replicas find them, repair each other, and lose nothing.
+//! Corrupts bytes in segments. The replicas detect the damage, repair each other, and lose no records.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use crate::wire::{batch, create_topic, fetch_request, produce};
 const NODES: [usize; 3] = [1, 2, 3];
 const NO_SCRUB: &str = "chronik.scrub.bytes.per.second = 0\n";
 const FAST_SCRUB: &str = "chronik.scrub.interval.ms = 100\n";
-/// Positions in a batch.
+/// Byte positions within a batch.
 const BASE_OFFSET: usize = 7;
 const LENGTH: usize = 11;
 const VALUE: usize = 100;
@@ -27,7 +27,7 @@ async fn leader(cluster: &Cluster) -> usize {
     usize::try_from(told.partitions[&("t".to_owned(), 0)].leader).unwrap()
 }
 
-/// A cluster with ten batches on every replica, and the bytes of their segment.
+/// Returns a cluster with ten batches on every replica, and the bytes of their segment.
 async fn written(settings: &str) -> (Cluster, Vec<u8>) {
     let cluster = Cluster::start_with(&(impatient() + settings));
     create_topic(&cluster.connect(1).await, "t", &[]).await;
@@ -106,7 +106,7 @@ async fn the_scrub_repairs_damage_without_a_reader_and_reports_what_no_replica_h
     assert_eq!(node.metric("chronik_corrupt_ranges_repaired_total"), 1.0);
     assert!(node.metric("chronik_scrub_bytes_total") > 0.0);
 
-    // While the nodes are stopped, so that none repairs another meanwhile.
+    // The bytes are flipped while all nodes are stopped, so that no replica repairs another in between.
     let nodes = NODES.map(|id| cluster.take(id));
     for node in &nodes {
         node.signal(chronik_testkit::Signal::TERM);

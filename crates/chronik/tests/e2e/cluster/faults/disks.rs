@@ -12,7 +12,7 @@ use super::super::{Cluster, Told, in_time, topic};
 use super::{SMALL, impatient, replaced};
 use crate::filesystem::{Filesystem, MIB, run};
 
-/// The newest file of a journal, and where its frames begin (`docs/format.md`).
+/// Returns the newest file of a journal, and the positions of its frames (`docs/format.md`).
 pub(super) fn journal(data: &Path) -> (std::fs::File, Vec<u64>) {
     const BLOCK: usize = 4096;
     let mut options = std::fs::File::options();
@@ -48,7 +48,7 @@ async fn the_end_of_a_journal_is_damaged() {
     cluster.kill(damaged);
     let (file, frames) = journal(&cluster.data_dir(damaged));
     spoil(file, *frames.last().unwrap());
-    // A write that is torn is never in the sync mark.
+    // The sync mark never covers a torn write, so it is removed to make the damage look like one.
     std::fs::remove_file(cluster.data_dir(damaged).join("journal-synced")).unwrap();
     replaced(&cluster, &load, damaged).await;
     cluster.restart(damaged);
@@ -58,14 +58,14 @@ async fn the_end_of_a_journal_is_damaged() {
 }
 
 impl Cluster {
-    /// Has a node that is still to be started keep its data on a filesystem of its own.
+    /// Places the data directory of a node that has not started yet on its own filesystem.
     pub(super) fn put_on(&self, disk: &Filesystem, id: usize) {
         std::fs::create_dir(disk.data()).unwrap();
         std::os::unix::fs::symlink(disk.data(), self.data_dir(id)).unwrap();
     }
 }
 
-/// Three nodes of which the third has its data on a small filesystem of its own.
+/// Starts three nodes, with the data of node 3 on a small filesystem of its own.
 fn on_small_disk(disk: &Filesystem, more: &str) -> Cluster {
     let mut cluster = Cluster::with(more);
     cluster.put_on(disk, 3);
@@ -73,8 +73,8 @@ fn on_small_disk(disk: &Filesystem, more: &str) -> Cluster {
     cluster
 }
 
-/// The others take over what it led and go on, and what they take is not copied to where the metadata
-/// needs the rest. What they delete is deleted there, too.
+/// The other nodes take over the full node's partitions. Their new records are not replicated to it, because its
+/// metadata needs the remaining space. Deletions of records still reach it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_disk_of_one_node_is_full() {
     let Some(disk) = Filesystem::new("a full disk in a cluster") else {
@@ -119,7 +119,7 @@ async fn the_disk_of_one_node_is_full() {
     for _ in 0..24 {
         write(1 << 19).await;
     }
-    // Success waits for all three.
+    // `DeleteRecords` succeeds only after all three replicas have deleted.
     let deleted = client.delete_records("large", partition, Some(Offset::new(1)));
     let low = in_time("a record is deleted on all nodes", deleted).await;
     assert_eq!(low.unwrap(), Offset::new(1));
@@ -135,7 +135,7 @@ async fn the_disk_of_one_node_hangs() {
     a_disk_hangs(3).await;
 }
 
-/// The first node usually wins the first election.
+/// Node 1 usually wins the first election, so it is the controller.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_disk_of_the_controller_hangs() {
     a_disk_hangs(1).await;
@@ -158,7 +158,7 @@ async fn a_disk_hangs(id: usize) {
     cluster.assert_told(told, may).await;
 }
 
-/// Everything else goes on there, so that nobody would notice.
+/// Everything but the journal keeps working on that node, so the other nodes would not notice the fault by themselves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_journal_of_one_node_hangs() {
     let Some(disk) = Filesystem::new("a hung journal in a cluster") else {
@@ -173,7 +173,7 @@ async fn the_journal_of_one_node_hangs() {
     let load = Load::start(&cluster).await;
     let frozen = disk.freeze();
     replaced(&cluster, &load, 3).await;
-    // It still runs, and tells of itself what the others tell.
+    // Node 3 still runs, and like the other nodes it leaves itself out of its Metadata responses.
     let without = |told: &Told| !told.brokers.contains_key(&3);
     cluster.until_all_tell(&[1, 2, 3], &[TOPIC], without).await;
     drop(frozen);

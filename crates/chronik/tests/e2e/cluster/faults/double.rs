@@ -10,8 +10,8 @@ use super::{SMALL, impatient};
 use crate::node::{Log, Node, Reserved, data_dir};
 
 impl Cluster {
-    /// A second process for a node, on another directory. On a machine of its own it would have the
-    /// very same settings; here it needs an address for nodes, which is kept for it.
+    /// Starts a second process with a node's id, on another directory. On a separate machine it would have identical
+    /// settings; here it needs its own internal listen address, which is reserved and returned.
     pub(super) fn double_of(&self, id: usize, data: &Path) -> (Node, Reserved) {
         let elsewhere = Reserved::new().unwrap();
         let (listen, told) = (elsewhere.address.to_string(), &self.internal[id - 1]);
@@ -35,7 +35,7 @@ async fn a_second_process_claims_to_be_a_node_that_runs() {
     cluster.assert_told(&[], &[]).await;
 }
 
-/// If it asked for ever, it would have the node's place when that is restarted.
+/// If the second process retried its registration forever, it would replace the node when the node is restarted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_process_that_nobody_stops_ends_and_leaves_the_node_its_place() {
     let patience = "initial.broker.registration.timeout.ms = 1000\n";
@@ -51,15 +51,15 @@ async fn a_second_process_that_nobody_stops_ends_and_leaves_the_node_its_place()
     assert_eq!(node.terminate(), Some(0));
     cluster.restart(id);
     load.finish(&cluster).await;
-    // No other directory was taken in for the node's.
+    // The second process's directory never joined the quorum in place of the node's own.
     let told: &[(&str, &[usize])] = &[("member_added", &[]), ("voters_changed", &[])];
     cluster.assert_told(told, &["broker_fenced"]).await;
 }
 
-/// Whose log is that of [`Heir`]: its node has two.
+/// The id under which the log of the [`Replacement`] is kept, because its node id has two processes.
 const HEIR: usize = 4;
 
-/// A node that was started on another machine, with an empty directory, because its own hung.
+/// A node that was started on another machine, with an empty directory, because its original machine hung.
 struct Heir {
     _node: Node,
     _dir: tempfile::TempDir,
@@ -67,7 +67,7 @@ struct Heir {
 }
 
 impl Heir {
-    /// Has a node stand still until it is given up, and another process have its place and its vote.
+    /// Pauses a node until it is fenced, then starts another process that takes over its id and its vote.
     async fn of(cluster: &mut Cluster, still: usize) -> Self {
         let others = cluster.others(still);
         cluster.node(still).pause().unwrap();
@@ -95,7 +95,7 @@ impl Heir {
     }
 }
 
-/// Wakes a process whose place another one has. It ends, and nobody else does.
+/// Resumes a process that has been replaced. Checks that it exits, and that no other process does.
 async fn ends_when_it_wakes(cluster: &mut Cluster, replaced: usize) {
     let process = cluster.take(replaced);
     process.signal(Signal::CONT);
@@ -103,8 +103,8 @@ async fn ends_when_it_wakes(cluster: &mut Cluster, replaced: usize) {
     cluster.until_told(replaced, why).await;
     assert_eq!(process.ended(), Some(7));
     let told: &[(&str, &[usize])] = &[("ending", &[replaced])];
-    // An heir that lacks the last entry still counts the old directory as a voter, and asks for its vote:
-    // two of one node do not talk to each other.
+    // A replacement that lacks the last metadata entry still counts the old directory as a voter and requests its vote.
+    // That connection is refused, because both ends have the same node id.
     let may = &[
         "broker_fenced",
         "was_fenced",
@@ -115,7 +115,7 @@ async fn ends_when_it_wakes(cluster: &mut Cluster, replaced: usize) {
     cluster.assert_told(told, may).await;
 }
 
-/// Nobody sends it metadata any more: what it hears is the answer to its own heartbeat.
+/// The replaced process no longer receives metadata, so it finds out from the response to its own heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_was_replaced_while_it_stood_still_ends_when_it_wakes() {
     let mut cluster = Cluster::start_with(&impatient());
@@ -124,8 +124,8 @@ async fn a_process_that_was_replaced_while_it_stood_still_ends_when_it_wakes() {
     ends_when_it_wakes(&mut cluster, still).await;
 }
 
-/// The only controller that a process knows is gone as well when it wakes, and the next one does not know
-/// it.
+/// When the replaced process resumes, the only controller that it knows is down too, and the new controller does not
+/// know the process.
 async fn ends_without_its_controller(cluster: &mut Cluster, controller: usize) {
     let [still, other] = cluster.others(controller);
     let _heir = Heir::of(cluster, still).await;
@@ -142,7 +142,7 @@ async fn a_process_that_was_replaced_ends_also_if_the_controller_has_changed_mea
     ends_without_its_controller(&mut cluster, controller).await;
 }
 
-/// Lists and `--join` are for the first start: a node goes on without them.
+/// `--voters` and `--join` are needed only for the first start; a node restarts without them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_was_replaced_ends_also_if_its_settings_name_no_other_node() {
     let mut cluster = Cluster::start_with(&impatient());

@@ -1,4 +1,4 @@
-//! Disks that are lost: nodes that come back with empty directories.
+//! Lost disks: nodes that restart with empty data directories.
 
 use chronik_protocol::Codec;
 use rustix::process::Signal;
@@ -9,7 +9,7 @@ use super::{SMALL, impatient, replaced};
 use crate::wire::{batch, create_topic, produce};
 
 impl Cluster {
-    /// Takes away what a node that does not run has stored.
+    /// Deletes the data directory of a stopped node.
     pub(super) fn empty(&self, id: usize) {
         std::fs::remove_dir_all(self.data_dir(id)).unwrap();
     }
@@ -34,7 +34,7 @@ async fn an_emptied_disk_is_filled_again() {
     cluster.assert_told(told, &[]).await;
 }
 
-/// The record is the first thing that the new journal gets, and larger than its first file.
+/// The record is the first write to the new journal, and is larger than the journal's first file.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_emptied_disk_replicates_a_large_record() {
     let mut cluster = Cluster::start();
@@ -58,7 +58,7 @@ async fn an_emptied_disk_replicates_a_large_record() {
     cluster.until_all_tell(&[1, 2, 3], &["large"], whole).await;
 }
 
-/// Neither the empty directory nor the old one may lead: the third has everything.
+/// Neither the emptied node nor the lagging node may lead, because only the third node has all records.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_is_emptied_while_another_node_lags() {
     let mut cluster = Cluster::start_with(&impatient());
@@ -73,7 +73,8 @@ async fn a_disk_is_emptied_while_another_node_lags() {
     cluster.launch(emptied);
     cluster.node(lagging).signal(Signal::CONT);
     cluster.until_ready(emptied);
-    // Also the one that lagged: the kernel had kept for it what the others decided.
+    // The lagging node can be the new controller too, because the kernel buffered the metadata entries that were sent
+    // to it while it was paused.
     let heir = cluster.controller(whole).await;
     load.finish(&cluster).await;
     let told: &[(&str, &[usize])] = &[
@@ -82,8 +83,8 @@ async fn a_disk_is_emptied_while_another_node_lags() {
         ("member_added", &[heir]),
         ("voters_changed", &[heir]),
     ];
-    // A commit may come while the whole one is in sync alone. A client may ask the emptied node for a
-    // topic before that has the metadata, and while there is no controller.
+    // An offset commit can arrive while the intact node is alone in the ISR. A client can request a topic from the
+    // emptied node before it has the metadata, and while there is no controller.
     let may = &["no_leader", "group_append_failed", "auto_create_failed"];
     cluster.assert_told(told, may).await;
 }

@@ -28,7 +28,7 @@ async fn a_former_leader_without_its_epoch_checkpoint_serves_the_acknowledged_re
     tail.acks = 1;
     let response = connection.call(&tail, 9).await.unwrap();
     assert_eq!(response.responses[0].partition_responses[0].base_offset, 1);
-    // A clean stop, so that the journal does not restore the epochs.
+    // The former leader stops cleanly, so that the journal does not restore the epochs.
     assert_eq!(cluster.take(former).terminate(), Some(0));
     std::fs::write(
         cluster.data_dir(former).join("t-0/leader-epoch-checkpoint"),

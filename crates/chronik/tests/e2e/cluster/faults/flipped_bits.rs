@@ -34,7 +34,8 @@ impl Middlebox {
         }
     }
 
-    /// Flips a bit in one of 20 pieces. Half of those are near the start, where the offsets and epochs are.
+    /// Flips a bit in every 20th chunk that it reads. Half of the flips are near the start of the chunk, where the
+    /// offsets and epochs are.
     async fn forward(self: Arc<Self>, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
         let mut piece = vec![0; 64 << 10];
         while let Ok(bytes @ 1..) = from.read(&mut piece).await {

@@ -1,4 +1,4 @@
-//! Disks that have lost a part of what they had, on one node of three.
+//! Disks that have lost part of their data, on one node of three.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,8 +9,8 @@ use super::disks::{journal, spoil};
 use super::{SMALL, replaced};
 use crate::filesystem::run;
 
-/// A directory that lacks what it had acknowledged is not believed: its node ends with the help that
-/// is needed, the others go on, and the help is enough.
+/// Checks that a directory that lacks acknowledged entries is rejected: its node exits with advice, the other nodes
+/// continue, and following the advice repairs the node.
 async fn ends_until_its_directory_is_moved(mut cluster: Cluster, load: Load, id: usize) {
     let controller = cluster.controller(cluster.others(id)[0]).await;
     cluster.launch(id);
@@ -60,11 +60,11 @@ async fn half_of_a_metadata_log_is_cut_off() {
     let paths = entries.map(|entry| entry.unwrap().path());
     let is_log = |path: &PathBuf| path.extension().is_some_and(|of| of == "raftlog");
     let log = paths.filter(is_log).max().unwrap();
-    // Behind its last entry a file has zeros.
+    // The file is padded with zeros after its last entry.
     let bytes = std::fs::read(&log).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     std::fs::write(log, &bytes[..end / 2]).unwrap();
-    // Without its sync mark the node starts, and only the controller knows what it had.
+    // Without its sync mark the node starts, and only the controller knows which entries it had.
     std::fs::remove_file(cluster.data_dir(cut).join("metadata/synced")).unwrap();
     ends_until_its_directory_is_moved(cluster, load, cut).await;
 }

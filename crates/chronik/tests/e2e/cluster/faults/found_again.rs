@@ -1,6 +1,6 @@
 //! A disk that was lost and replaced by an empty one is found again.
 //!
-//! Its directory counts as another empty one, whatever it holds, and only once its successor is gone.
+//! The old directory is treated as empty, whatever it holds, and can join only after its replacement has stopped.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use super::super::load::Load;
 use super::super::{Cluster, Told, in_time, pause};
 use super::{SMALL, replaced};
 
-/// By what a cluster tells the directory of a node from those before it.
+/// Returns the id by which the cluster distinguishes a node's directory from its earlier ones.
 fn directory_id(data: &Path) -> String {
     let text = std::fs::read_to_string(data.join("meta.properties")).unwrap();
     let mut lines = text.lines();
@@ -18,19 +18,19 @@ fn directory_id(data: &Path) -> String {
 }
 
 impl Cluster {
-    /// Lays the directory of a node that does not run aside, under this name.
+    /// Moves the data directory of a stopped node aside, under this name.
     fn lay_aside(&self, id: usize, name: &str) {
         let data = self.data_dir(id);
         std::fs::rename(&data, data.with_extension(name)).unwrap();
     }
 
-    /// Gives a node that does not run a directory that was laid aside.
+    /// Gives a stopped node back a directory that was moved aside.
     fn put_back(&self, id: usize, name: &str) {
         let data = self.data_dir(id);
         std::fs::rename(data.with_extension(name), data).unwrap();
     }
 
-    /// Waits until a node votes with the directory that it has now, and with no other.
+    /// Waits until a node is a voter with its current directory, and with no other.
     async fn until_votes(&self, id: usize) {
         let directory = directory_id(&self.data_dir(id));
         let client = self.client(self.others(id)[0]).await;
@@ -78,20 +78,20 @@ async fn a_lost_disk_is_found_again_and_serves_once_its_successor_is_gone() {
     cluster.restart(id);
     cluster.until_votes(id).await;
     cluster.assert_healthy();
-    // Without its vote there is no controller now, and without its copies nothing is acknowledged.
+    // With another node down, the quorum needs this node's vote, and writes need its replicas.
     let [gone, _] = cluster.others(id);
     cluster.kill(gone);
     replaced(&cluster, &load, gone).await;
     cluster.restart(gone);
     load.finish(&cluster).await;
-    // The old directory was told of no leader until it had asked; it may have come too early.
+    // The old directory knows no quorum leader until it has asked to join, and it may have asked too early.
     let may = &["broker_fenced", "no_leader", "duplicate_node"];
     cluster.assert_told(&[], may).await;
 }
 
 const KEPT: &str = "kept";
 
-/// The last record is on the disk that replaced it alone, and was acknowledged.
+/// The last record was acknowledged, and is only on the replacement disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_is_found_again_does_not_lead_for_what_it_once_had() {
     let mut cluster = Cluster::start_with(SMALL);
@@ -125,7 +125,7 @@ async fn a_disk_that_is_found_again_does_not_lead_for_what_it_once_had() {
     cluster.until_all_tell(&left, &[KEPT], is_offline).await;
     cluster.lay_aside(id, "successor");
     cluster.put_back(id, "lost");
-    // Who has everything leads from the moment at which his node takes part again.
+    // A complete replica would lead as soon as its node rejoins, so there is no need to wait.
     cluster.restart(id);
     let told = cluster.told(id, &[KEPT]).await;
     assert!(is_offline(&told), "{told:?}");

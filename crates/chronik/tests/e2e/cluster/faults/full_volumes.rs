@@ -10,7 +10,7 @@ use crate::small_volumes::keyed_batch;
 use crate::transactions::{Topic, producer, until_state};
 use crate::wire::{batch, create_topic, produce, read_all};
 
-/// They only shorten the tests.
+/// These settings only shorten the tests.
 const SETTINGS: &str = "transaction.state.log.num.partitions = 1\nlog.cleaner.backoff.ms = 100\n";
 
 /// A cluster whose nodes each have a volume of 256 MiB. The volumes must outlive it.
@@ -28,7 +28,7 @@ fn start(test: &str) -> Option<(Vec<Filesystem>, Cluster)> {
 /// Leaves a node 12 MiB, just below its reserve, and waits until it has noticed.
 async fn fill(cluster: &Cluster, disks: &[Filesystem], id: usize) {
     disks[id - 1].fill_but(12 * MIB);
-    // Every DeleteRecords request has the node check its disk.
+    // Every DeleteRecords request makes the node check its free disk space.
     let request = crate::wire::delete_request(&[], 0);
     cluster.connect(id).await.call(&request, 2).await.unwrap();
     cluster.until_told(id, "event=\"disk_full\"").await;
@@ -55,7 +55,7 @@ async fn transactions_end_on_three_full_volumes_also_after_a_node_is_lost() {
     topic.assert_committed(&["value"]).await;
     producer(&client, "first", TransactionVersion::V2).await;
 
-    // The replica that left the ISR when its disk filled has to take the lost one's place.
+    // The replica that left the ISR when its disk filled has to replace the killed follower.
     let is_minimal = |told: &Told| told.in_sync(2);
     let told = cluster
         .until_all_tell(&[1, 2, 3], &["second"], is_minimal)
@@ -78,7 +78,7 @@ async fn full_followers_commit_what_their_leader_accepted_and_it_then_refuses_mo
     let whole = |told: &Told| told.in_sync(3);
     let told = cluster.until_all_tell(&[1, 2, 3], &["t"], whole).await;
     let leader = usize::try_from(told.partitions.values().next().unwrap().leader).unwrap();
-    // The followers notice it only when the next batch arrives.
+    // The followers notice that their disks are full only when the next batch arrives.
     for id in cluster.others(leader) {
         disks[id - 1].fill_but(12 * MIB);
     }
@@ -113,7 +113,8 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
         ("cleanup.policy", "compact"),
         ("segment.ms", "1"),
         ("min.cleanable.dirty.ratio", "0"),
-        // The cleaner's copies would change the free space while the volumes are being filled.
+        // Delays compaction, because the cleaner's new segments would change the free space while the volumes are being
+        // filled.
         ("min.compaction.lag.ms", "1000000000"),
     ];
     create_topic(&cluster.connect(1).await, "t", &configs).await;
@@ -145,7 +146,7 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
     for key in 0..24 {
         assert_eq!(write(key, None).await, 0);
     }
-    // Each further tombstone closes the segment of the previous ones.
+    // Each further tombstone rolls the segment that holds the previous ones.
     let until_freed = async {
         while !whole(&cluster.told(leader, &["t"]).await) {
             write(-1, None).await;
@@ -231,7 +232,7 @@ async fn rebuilds_take_turns_and_one_that_cannot_fit_is_reported_with_the_way_ou
     cluster.until_told(3, "replica_rebuilt").await;
     assert_eq!(cluster.node(3).metric("chronik_replicas_rebuilding"), 3.0);
 
-    // There is room for one more copy of a partition, but not for three.
+    // There is disk space to rebuild one more replica, but not three.
     disk.free();
     cluster.until_all_tell(&[1, 2, 3], &TOPICS, whole).await;
     assert!(!problems().contains("rebuild"));

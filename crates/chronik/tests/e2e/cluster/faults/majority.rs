@@ -1,4 +1,4 @@
-//! Two lost disks of three: more than the cluster can heal, and less than it can lose.
+//! Two disks of three are lost: the cluster cannot recover by itself, but it loses no data.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 
@@ -31,7 +31,7 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
         cluster.until_told(id, why).await;
     }
 
-    // What was committed is told and read, and nobody claims that there is nothing.
+    // Node 1 still serves the committed metadata and records, and the emptied nodes do not report an empty cluster.
     let told = cluster.told(1, &[TOPIC]).await;
     let replicas = |told: &Told| -> Vec<_> {
         let partitions = told.partitions.iter();
@@ -65,7 +65,7 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
     let emptied = "node 2 and node 3 started with an empty data directory";
     assert!(text.contains(emptied), "{text}");
 
-    // The same if the node is killed while the request waits.
+    // The connection is also reset if the node is killed while the request waits.
     let mut socket = wire::connect(&cluster.address(2));
     socket.write_all(&metadata).unwrap();
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
@@ -79,7 +79,7 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
     load.goes_on().await;
     load.finish(&cluster).await;
     let told: &[(&str, &[usize])] = &[("no_leader", &[1]), ("connection_refused", &[2, 3])];
-    // For a moment the last one leads alone, and groups go on deciding.
+    // For a moment the remaining node is alone in the ISR, while the group coordinators keep writing.
     let may = &["broker_fenced", "auto_create_failed", "group_append_failed"];
     cluster.assert_told(told, may).await;
 }

@@ -1,4 +1,5 @@
-//! An operator's mistakes on three nodes, and the advice that follows: a sample of the simulation's matrix, read by librdkafka.
+//! An operator makes mistakes on three nodes and follows the resulting advice. These cases are a sample of the
+//! simulation's matrix, and librdkafka reads the records.
 
 use std::process::Command;
 
@@ -42,7 +43,8 @@ async fn old_files_of_a_compacted_partition_that_were_deleted_by_hand_come_back(
     }
 }
 
-/// Stops the nodes one by one, with the topic `late` after the first, and puts the second back to an older copy.
+/// Stops the nodes one by one, and creates the topic `late` after node 1 has stopped. Then replaces the directory of
+/// node 2 with an older copy.
 async fn with_older_copy() -> Cluster {
     let mut cluster = Cluster::start();
     cluster.node(1).run("topic create t --partitions 1", "");
@@ -141,7 +143,7 @@ async fn two_of_three_return(settings: &str) {
     cluster.node(1).run("cluster status --wait-healthy 60s", "");
     (1..=3).for_each(|id| cluster.node(id).signal(Signal::STOP));
     (1..=3).for_each(|id| cluster.node(id).until_still());
-    // The third stays silent, as without power.
+    // Node 3 stays paused, so it is as silent as a machine without power.
     cluster.kill(1);
     cluster.kill(2);
     cluster.launch(1);

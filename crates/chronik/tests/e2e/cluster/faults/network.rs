@@ -1,5 +1,5 @@
-//! Links that are cut, one way, both ways, and between nodes while clients still reach them, and
-//! links that are slow.
+//! Network faults: links that are cut one way or both ways, links that are cut between nodes while clients still reach
+//! them, and slow links.
 
 use chronik_client::Connection;
 use chronik_protocol::Codec;
@@ -62,7 +62,7 @@ fn a_leader_that_is_cut_off_acknowledges_nothing_to_the_clients_it_still_has() {
             cluster.links().cut(stale, other).unwrap();
             cluster.links().cut(other, stale).unwrap();
         }
-        // Before the others lead, and afterwards.
+        // The write is refused both before and after the other nodes take over.
         assert_refused(&client, partition).await;
         replaced(&cluster, &load, stale).await;
         assert_refused(&client, partition).await;
@@ -80,10 +80,10 @@ fn a_leader_that_is_cut_off_acknowledges_nothing_to_the_clients_it_still_has() {
     });
 }
 
-/// A value that nobody may ever read.
+/// A value that must never be readable.
 const NEVER: &[u8] = b"18446744073709551615";
 
-/// Writes to all replicas in sync, which this leader cannot reach.
+/// Checks that a write with `acks=all` fails, because this leader cannot reach its followers.
 async fn assert_refused(client: &Connection, partition: i32) {
     let mut request = produce_request(TOPIC, partition, batch(Codec::None, NEVER));
     request.timeout_ms = 500;
@@ -102,7 +102,7 @@ fn a_follower_that_is_megabytes_behind_catches_up_over_a_slow_link() {
         client.create_topic(&topic("slow", 5)).await.unwrap();
         let whole = |told: &Told| told.in_sync(3);
         cluster.until_all_tell(&[1, 2, 3], &["slow"], whole).await;
-        // One leader, so that the follower gets one response of the largest size.
+        // All partitions get the same leader, so that the follower receives one response of the maximum size.
         for id in [3, 2] {
             assert_eq!(cluster.take(id).terminate(), Some(0));
         }

@@ -1,4 +1,5 @@
-//! The logs of several replicas lose their end, and an operator follows the status until writes work again.
+//! The logs of several replicas lose their tail, and an operator follows the advice of `cluster status` until writes
+//! work again.
 
 use super::super::status::{json, status};
 use super::super::{Cluster, Told, in_time, pause};
@@ -6,7 +7,8 @@ use super::impatient;
 use crate::kcat;
 use crate::sick_disk::{cut, files, log_command};
 
-/// Stops all nodes, the leader last. Starts them with the logs of that many of the last ones cut to 55 of 100 records.
+/// Stops all nodes, the leader last. Cuts the logs of the last `count` stopped nodes to 55 of 100 records, and starts
+/// all nodes again.
 async fn with_offline_logs(count: usize) -> Cluster {
     let mut cluster = Cluster::start_with(&impatient());
     cluster.node(1).run("topic create t --partitions 1", "");

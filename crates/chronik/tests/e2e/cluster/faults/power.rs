@@ -1,4 +1,4 @@
-//! The power of all machines at once: what nobody had synced is gone everywhere.
+//! All machines lose power at once, so every node loses its unsynced writes.
 
 use chronik_protocol::Codec;
 use rustix::process::Signal;
@@ -25,7 +25,7 @@ async fn the_power_of_all_three_is_cut_again_and_again() {
     let load = Load::start(&cluster).await;
     for _ in 0..2 {
         load.progress(300).await;
-        // Copies take their time. Whoever stands still acknowledges nothing meanwhile.
+        // Copying the disks takes time, so the nodes are paused first and acknowledge nothing meanwhile.
         for id in 1..=3 {
             cluster.node(id).signal(Signal::STOP);
         }
@@ -41,7 +41,7 @@ async fn the_power_of_all_three_is_cut_again_and_again() {
         load.goes_on().await;
     }
     load.finish(&cluster).await;
-    // A commit may come while the first node is in sync alone.
+    // An offset commit can arrive while the first node to start is alone in the ISR.
     let may = &["broker_fenced", "group_append_failed"];
     cluster.assert_told(&[], may).await;
 }

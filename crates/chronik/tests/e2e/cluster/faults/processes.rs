@@ -1,4 +1,4 @@
-//! Processes that are killed, and processes that stand still.
+//! Processes that are killed or paused.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ async fn the_controller_is_killed_and_with_it_what_it_leads() {
     let heir = cluster.controller(cluster.others(killed)[0]).await;
     cluster.restart(killed);
     load.finish(&cluster).await;
-    // It was noticed by its closed connections, long before its session was over.
+    // The new controller detected the failure from the closed connections, long before the session timeout.
     let told: &[(&str, &[usize])] = &[("broker_gone", &[heir]), ("broker_fenced", &[heir])];
     cluster.assert_told(told, &[]).await;
 }
@@ -30,7 +30,7 @@ async fn another_than_the_controller_is_killed_as_a_leader_and_again_as_a_mere_f
     let load = Load::start(&cluster).await;
     let controller = cluster.controller(1).await;
     let [killed, _] = cluster.others(controller);
-    // What it led is led by the others until leaderships are balanced, minutes later.
+    // After the first kill, other nodes lead its partitions until the leader rebalance, which comes minutes later.
     for leads in [true, false] {
         let whole = |told: &Told| told.in_sync(3);
         let told = cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
@@ -62,7 +62,7 @@ async fn all_three_are_killed_at_once() {
     cluster.start_all();
     load.goes_on().await;
     load.finish(&cluster).await;
-    // The last one may be late, and a commit may come while the first is in sync alone.
+    // The last node may start late, and an offset commit can arrive while the first node is alone in the ISR.
     let may = &["broker_fenced", "group_append_failed"];
     cluster.assert_told(&[], may).await;
 }
@@ -104,7 +104,7 @@ async fn a_node_that_stands_still_for_longer_is_replaced_and_comes_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_waits_while_the_controllers_majority_stands_still() {
-    // Longer than the leader's lease.
+    // The pause is longer than the Raft leader's lease.
     const STILL: Duration = Duration::from_secs(1);
     let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let controller = cluster.controller(1).await;

@@ -65,7 +65,7 @@ async fn a_restarted_survivor_recovers_and_the_old_voters_stay_out_until_they_ar
     write(&cluster, survivor, b"after").await;
     cluster.until_told(survivor, "quorum_recovered").await;
 
-    // The recovery is durable, and the old voters are a majority of the old quorum.
+    // The recovery survives a restart. The old voters are refused, although they form a majority of the old quorum.
     cluster.kill(survivor);
     cluster.restart(survivor);
     let expect_refusal = |cluster: &mut Cluster| {

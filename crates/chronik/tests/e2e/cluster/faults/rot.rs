@@ -1,4 +1,5 @@
-//! Damaged files on the leader of three nodes with default settings: a sample of the simulation's matrix, read by librdkafka.
+//! Damages files on the leader of a three-node cluster with default settings. These cases are a sample of the
+//! simulation's matrix, and librdkafka reads the records.
 
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
@@ -10,7 +11,8 @@ use crate::kcat;
 use crate::sick_disk::{cut, files, log_command, newest_journal_file};
 
 impl Cluster {
-    /// Has the preferred replica of the topic's only partition lead, once all are in sync, and returns it.
+    /// Waits until all replicas of the topic's only partition are in sync, elects the preferred replica, and returns
+    /// its id.
     pub(super) async fn preferred_leader(&self, topic: &str) -> usize {
         self.until_all_tell(&[1, 2, 3], &[topic], |told| told.in_sync(3))
             .await;
@@ -32,7 +34,7 @@ impl Cluster {
     }
 }
 
-/// Leaves the access time alone, as a rotting device does.
+/// Opens a file without updating its access time, because bit rot does not update it either.
 fn open(path: &Path) -> std::fs::File {
     let flags = OFlags::NOATIME.bits().cast_signed();
     std::fs::File::options()
@@ -55,8 +57,8 @@ pub(super) fn evict(path: &Path) {
     rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).unwrap();
 }
 
-/// Stops a cluster whose last records came after a rolling restart, damages its leader, and starts that first. It must
-/// log `words`; if they advise it, its directory is moved aside.
+/// Stops a cluster whose last records were written after a rolling restart, damages the leader's files, and starts the
+/// leader first. The leader must log `words`. If they advise moving its directory aside, the directory is removed.
 async fn survives(harm: fn(&Path), words: &str) {
     if !kcat::is_installed("a damaged leader") {
         return;
@@ -156,7 +158,7 @@ async fn no_consumer_gets_a_value_that_has_rotted_on_the_device() {
             cluster.preferred_leader(topic).await;
         }
         let segment = files(&cluster.data_dir(leader).join(format!("{topic}-0")), "log").remove(0);
-        // From the second fetch on, whose bytes are read ahead.
+        // The damage starts in the range of the second fetch, whose bytes are read ahead.
         for near in (0..8).map(|at| 1_200_000 + at * 110_000) {
             let mut bytes = [0; 500];
             open(&segment).read_exact_at(&mut bytes, near).unwrap();
@@ -193,7 +195,7 @@ async fn a_starting_node_calls_no_topic_unknown_before_it_has_the_metadata() {
         let connection = cluster.connect(1).await;
         let offsets = crate::answers::list_offsets(&connection, "t", &[(0, -2)]).await;
         assert_eq!(offsets[0].0, "NOT_LEADER_OR_FOLLOWER");
-        // A node on a new disk answers no Metadata request at all.
+        // A node on a new disk does not respond to Metadata requests at all.
         if !has_new_disk {
             let code = cluster.metadata(1, &["t"]).await.topics[0].error_code;
             assert_eq!(code, chronik_types::ErrorCode::LeaderNotAvailable.code());

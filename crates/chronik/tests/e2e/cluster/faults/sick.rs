@@ -8,11 +8,11 @@ use crate::filesystem::{Filesystem, MIB, has_program, is_root};
 use crate::kcat;
 use crate::sick_disk::files;
 
-/// Lasts until it is dropped.
+/// A fault that `strace` injects until this value is dropped.
 struct Injection(Child);
 
 impl Injection {
-    /// Strikes the calls on these files of the data directory, or on all files.
+    /// Injects `effect` into a system call on these files of the data directory, or on all files if `paths` is empty.
     fn begin(cluster: &Cluster, id: usize, call: &str, effect: &str, paths: &[&str]) -> Self {
         let mut strace = Command::new("strace");
         strace.args([

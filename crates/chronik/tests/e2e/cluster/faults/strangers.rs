@@ -1,4 +1,4 @@
-//! Whoever claims to be a node, or a replica, and is none.
+//! Peers that falsely claim to be a node or a replica.
 
 use std::io::{Read as _, Write as _};
 
@@ -22,11 +22,11 @@ async fn strangers_call_at_the_address_for_nodes() {
         let mut socket = crate::wire::connect(address);
         socket.write_all(words).unwrap();
         let mut answer = Vec::new();
-        // What was not read when it closed makes it a reset.
+        // The read may fail, because closing a socket with unread bytes resets the connection.
         let _ = socket.read_to_end(&mut answer);
         assert_eq!(answer, b"", "a stranger is told nothing");
     }
-    // One that wants to join, and knows another secret.
+    // A node with a different cluster secret tries to join.
     let dir = data_dir();
     let (secret, file) = (dir.path().join("secret"), dir.path().join("chronik.toml"));
     write_secret(&secret, "of somebody else, as long");
@@ -66,7 +66,7 @@ fn a_stranger_is_told_by_its_ipv4_address_where_both_families_are_served() {
     ];
     let node = Node::start_with(&dir.path().join("data"), &words);
     let mut socket = crate::wire::connect(&reserved.address.to_string());
-    // A hello of a version that there is not.
+    // Sends a handshake with an unknown version.
     socket.write_all(&[0, 0, 0, 1, 0xff]).unwrap();
     let line = node.wait_for_line("event=\"stranger_refused\"");
     assert!(line.contains("peer=127.0.0.1:"), "{line}");
@@ -85,7 +85,7 @@ async fn a_client_says_that_it_is_a_replica() {
     let [silent, _] = cluster.others(leader);
     cluster.node(silent).pause().unwrap();
 
-    // The leader has it, and one that is in sync has not: nobody may read it yet.
+    // The leader has the record but an in-sync follower does not, so it must not be readable yet.
     let connection = cluster.connect(leader).await;
     let mut write = produce_request("kept", 0, batch(Codec::None, b"not yet"));
     write.acks = 1;

@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::{Fleet, node, until};
 use crate::node::ended;
 
-/// The records of a partition that takes over an hour to move under [`THROTTLE`].
+/// The number of records that makes a partition take over an hour to move under [`THROTTLE`].
 const RECORDS: usize = 4000;
 const THROTTLE: &str = "config set --cluster chronik.moves.bytes.per.second=1000";
 
@@ -97,7 +97,7 @@ async fn a_move_outlives_its_command_and_the_controller_and_can_be_cancelled() {
         fleet.refused(second, "Another operation is in progress");
     }
 
-    // The repeated command plans nothing, and waits for the move of the first.
+    // The repeated command plans no new move, and waits for the move that the first command started.
     let repeated = Waiting::start(&fleet, &reassign);
     let all = Waiting::start(&fleet, "cluster moves");
     let text = fleet.ok("cluster moves --cancel --topic big --partition 0");

@@ -14,7 +14,7 @@ use crate::cluster::load::{TOPIC, hasty};
 use crate::cluster::{in_time, pause, workload};
 
 const PARTITIONS: u8 = 4;
-/// Slow enough that five unoptimised nodes leave CPU time for the commands.
+/// The writer is slow enough that five unoptimised nodes leave CPU time for the commands.
 const WRITER: Writer = Writer {
     process: 1,
     interval: Duration::from_millis(20),
@@ -89,7 +89,7 @@ async fn client(fleet: &Fleet) -> Client {
     client.unwrap()
 }
 
-/// Removes a running node with a command that knows no other address.
+/// Removes a running node, with that node as the command's only bootstrap address.
 #[track_caller]
 fn remove(fleet: &mut Fleet, id: usize) {
     let address = fleet.address(id);
