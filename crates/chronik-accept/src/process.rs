@@ -1,4 +1,4 @@
-//! What the kernel says about a running process: CPU, memory, bytes read.
+//! Reads a running process's CPU time, memory and I/O counters from `/proc`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,23 +7,23 @@ use std::time::Duration;
 
 use crate::Failure;
 
-/// CPU that a process's threads have used, at one moment.
+/// A snapshot of the CPU time that a process's threads have used.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Cpu {
-    /// Nanoseconds of each living thread.
+    /// The CPU time of each live thread, in nanoseconds.
     by_thread: BTreeMap<u32, u64>,
-    /// User and system time of all threads that ever were, in ticks of 10 ms.
+    /// The user and system time of all threads, including those that have exited, in ticks of 10 ms.
     ticks: [u64; 2],
 }
 
 impl Cpu {
-    /// Reads it now.
+    /// Reads the current CPU time of a process.
     pub(crate) fn of(pid: u32) -> Result<Self, Failure> {
         let tasks = PathBuf::from(format!("/proc/{pid}/task"));
         let entries = std::fs::read_dir(&tasks).map_err(Failure::io(tasks.display()))?;
         let mut by_thread = BTreeMap::new();
         for entry in entries.flatten() {
-            // A thread may end between the two readings.
+            // A thread may exit between the directory listing and this read.
             let nanos = std::fs::read_to_string(entry.path().join("schedstat"));
             let nanos = nanos.ok().and_then(|text| first_number(&text));
             let thread = entry.file_name().to_str().and_then(|id| id.parse().ok());
@@ -36,8 +36,8 @@ impl Cpu {
         })
     }
 
-    /// CPU used since: by thread, of threads that live now. What threads used that ended since is
-    /// missing, so the coarse count takes its place where it is larger by more than its rounding.
+    /// Returns the CPU time used since `earlier`, summed over the live threads. That sum misses threads that have
+    /// exited since, so the coarser tick count is used instead if it is larger by more than its rounding error.
     pub(crate) fn since(&self, earlier: &Self) -> Duration {
         let of_thread = |(thread, nanos): (&u32, &u64)| {
             nanos
@@ -73,13 +73,13 @@ impl Cpu {
         Duration::from_nanos(used.sum())
     }
 
-    /// In steps of 10 ms.
+    /// Returns the user and the system time used since `earlier`, with a resolution of 10 ms.
     pub(crate) fn user_and_system_since(&self, earlier: &Self) -> [Duration; 2] {
         [0, 1].map(|kind| Duration::from_millis(10 * (self.ticks[kind] - earlier.ticks[kind])))
     }
 }
 
-/// The ticks of all cores so far, by their use (proc_stat(5)). Shares are not a number where Linux does not report them.
+/// The ticks of all cores so far, by category (proc_stat(5)). The shares are NaN if Linux does not report the ticks.
 pub(crate) struct MachineTime([f64; 8]);
 
 impl MachineTime {
@@ -114,14 +114,14 @@ impl MachineTime {
 /// Bytes that a process has read since its start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct BytesRead {
-    /// Through system calls, sockets included.
+    /// The bytes read through system calls, including from sockets.
     pub(crate) by_calls: u64,
-    /// From the device.
+    /// The bytes read from the storage device.
     pub(crate) from_disk: u64,
 }
 
 impl BytesRead {
-    /// Reads it now.
+    /// Reads the current counters of a process.
     pub(crate) fn of(pid: u32) -> Result<Self, Failure> {
         let text = read(pid, "io")?;
         let of = |key| labelled(&text, key).ok_or_else(|| Failure::new("no I/O accounting"));
@@ -168,7 +168,7 @@ fn labelled(text: &str, label: &str) -> Option<u64> {
     first_number(line)
 }
 
-/// User and system time; the command's name before them may hold spaces and brackets.
+/// Parses the user and system time from `/proc/PID/stat`. The command name before them may contain spaces and brackets.
 fn ticks(stat: &str) -> Option<[u64; 2]> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;

@@ -1,4 +1,4 @@
-//! The page of a run: where, of what, and one table.
+//! Renders the report page of a run: its results, and the commit and machine of each part.
 
 use std::fmt::Write as _;
 
@@ -11,17 +11,18 @@ use crate::{Machine, Outcome, Run, Verdict};
 pub struct Finished {
     /// The part's name.
     pub name: String,
-    /// The commit it was run at.
+    /// The commit at which the part was run.
     pub commit: String,
-    /// Where it was run.
+    /// The machine on which the part was run.
     pub machine: Machine,
-    /// How long it took, in seconds.
+    /// The part's duration, in seconds.
     pub seconds: u64,
-    /// What came out.
+    /// The part's results.
     pub outcome: Outcome,
 }
 
-/// The page in Markdown. Parts may be of several commits and machines: each is told with its own.
+/// Renders the page in Markdown. Parts may have run at different commits and on different machines, so the page lists
+/// both for each part.
 pub fn page(run: &Run, finished: &[Finished]) -> String {
     let Run {
         name, of, notes, ..

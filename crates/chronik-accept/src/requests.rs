@@ -16,17 +16,17 @@ use chronik_verify::content::{content, now};
 
 use crate::Failure;
 
-/// Versions that name topics by their names.
+/// These API versions identify topics by name rather than by id.
 const CREATE_TOPICS: i16 = 7;
 pub(crate) const PRODUCE: i16 = 9;
 pub(crate) const FETCH: i16 = 11;
 
-/// Between two attempts of a client that waits for a node to come up.
+/// The pause between two attempts of a client that waits for a node to start.
 pub(crate) const PAUSE: Duration = Duration::from_millis(1);
-/// And how long it does that.
+/// How long a client keeps retrying before it gives up.
 pub(crate) const GIVE_UP: Duration = Duration::from_secs(60);
 
-/// Connects as soon as a node that began to start at `begun` lets it: tries after every [`PAUSE`].
+/// Connects to a node that was launched at `begun`, and retries after every [`PAUSE`] until the node accepts.
 pub(crate) async fn connect_early(address: &str, begun: Instant) -> Result<Connection, Failure> {
     loop {
         match Connection::connect(address).await {
@@ -37,7 +37,8 @@ pub(crate) async fn connect_early(address: &str, begun: Instant) -> Result<Conne
     }
 }
 
-/// A request for one topic with defaults; -1 replicas are as many as the node makes by itself.
+/// Builds a request for one topic with default configs. If `replicas` is -1, the node uses its default replication
+/// factor.
 fn create_request(name: &str, partitions: i32, replicas: i16) -> m::CreateTopicsRequest {
     m::CreateTopicsRequest {
         topics: vec![CreatableTopic {
@@ -51,7 +52,7 @@ fn create_request(name: &str, partitions: i32, replicas: i16) -> m::CreateTopics
     }
 }
 
-/// A topic whose partitions are all on these nodes, each of which must have a record.
+/// Describes a topic whose partitions all have these replicas, with `min.insync.replicas` equal to their number.
 pub(crate) fn assigned(name: &str, partitions: i32, replicas: &[i32]) -> CreatableTopic {
     let assignment = |partition_index| CreatableReplicaAssignment {
         partition_index,
@@ -69,8 +70,8 @@ pub(crate) fn assigned(name: &str, partitions: i32, replicas: &[i32]) -> Creatab
     }
 }
 
-/// Makes a topic. A node that listens already but has no controller yet says so, with codes that a
-/// client tries again: this one does after every [`PAUSE`].
+/// Creates a topic. A node that is listening but has no controller yet returns retriable errors, so the request is
+/// retried after every [`PAUSE`].
 pub(crate) async fn create_topic(
     connection: &Connection,
     name: &str,
@@ -80,7 +81,8 @@ pub(crate) async fn create_topic(
     create(connection, &request, ErrorCode::is_retriable).await
 }
 
-/// The same with three replicas, for which the other nodes may still be missing.
+/// Like [`create_topic`], with three replicas. Also retries INVALID_REPLICATION_FACTOR, because the other nodes may not
+/// have registered yet.
 pub(crate) async fn create_replicated(
     connection: &Connection,
     name: &str,
@@ -92,7 +94,7 @@ pub(crate) async fn create_replicated(
     create(connection, &request, passes).await
 }
 
-/// Sends a request for one topic until its error code is not one that `passes`.
+/// Sends a CreateTopics request for one topic, and repeats it while `should_retry` accepts the error code.
 pub(crate) async fn create(
     connection: &Connection,
     request: &m::CreateTopicsRequest,
@@ -110,7 +112,7 @@ pub(crate) async fn create(
     }
 }
 
-/// A request for the metadata of one topic, which it does not create.
+/// Builds a Metadata request for one topic, without auto-creation.
 pub(crate) fn metadata_request(topic: &str) -> m::MetadataRequest {
     m::MetadataRequest {
         topics: Some(vec![m::metadata_request::MetadataRequestTopic {
@@ -122,7 +124,7 @@ pub(crate) fn metadata_request(topic: &str) -> m::MetadataRequest {
     }
 }
 
-/// A produce request with acks=all of one batch.
+/// Builds a produce request for one batch, with acks=all.
 pub(crate) fn produce_request(topic: &str, partition: i32, records: Bytes) -> m::ProduceRequest {
     let partition = m::produce_request::PartitionProduceData {
         index: partition,
@@ -140,7 +142,7 @@ pub(crate) fn produce_request(topic: &str, partition: i32, records: Bytes) -> m:
     }
 }
 
-/// One answer for one batch, without an error.
+/// Checks that the response has exactly one partition, and no error.
 pub(crate) fn check_produced(response: &m::ProduceResponse) -> Result<(), Failure> {
     let partitions = response
         .responses
@@ -149,7 +151,7 @@ pub(crate) fn check_produced(response: &m::ProduceResponse) -> Result<(), Failur
     expect_none("Produce", partitions.map(|p| p.error_code))
 }
 
-/// A batch of one record of `bytes`.
+/// Builds a batch with one record whose value has `bytes` bytes.
 pub(crate) fn batch_of_one(number: u64, bytes: usize) -> Result<Bytes, Failure> {
     let failed = |e| Failure::new(format!("cannot encode a batch: {e}"));
     let mut builder = BatchBuilder::new(Codec::None);
@@ -165,7 +167,7 @@ pub(crate) fn fetch_request(topic: &str, max_wait_ms: i32) -> m::FetchRequest {
     fetch_from(topic, 0, 0, max_wait_ms)
 }
 
-/// As [`fetch_request`], of any partition, from any offset.
+/// Like [`fetch_request`], for any partition and offset.
 pub(crate) fn fetch_from(
     topic: &str,
     partition: i32,
@@ -191,7 +193,7 @@ pub(crate) fn fetch_from(
     }
 }
 
-/// No error code anywhere in an answer.
+/// Checks that a response contains no error code at any level.
 pub(crate) fn expect_no_errors<T: Response>(response: &T) -> Result<(), Failure> {
     let mut errors = Vec::new();
     response.visit_errors(&mut |code| errors.extend((code != 0).then_some(code)));
@@ -205,7 +207,7 @@ pub(crate) fn expect_no_errors<T: Response>(response: &T) -> Result<(), Failure>
     )))
 }
 
-/// Exactly one answer, and no error in it.
+/// Checks that `codes` has exactly one entry, and that it is no error.
 fn expect_none(api: &str, codes: impl Iterator<Item = i16>) -> Result<(), Failure> {
     let codes: Vec<i16> = codes.collect();
     match codes == [0] {

@@ -1,4 +1,4 @@
-//! What a part is given: the binary, a folder, and how large the run is.
+//! The inputs of a part: the binary, a working folder, and the size of the run.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +9,7 @@ use chronik_testkit::{Launcher, Reserved};
 use crate::parts::compare;
 use crate::{Failure, tools};
 
-/// How far beyond its target a time may be in the short form: other work shares the machine there.
+/// The factor by which a time may exceed its target in the short form, which shares the machine with other work.
 pub const SLACK: u32 = 5;
 
 /// How long a start or a shutdown may take on a busy machine.
@@ -18,14 +18,14 @@ pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How large a run is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Size {
-    /// The counts that the targets are about.
+    /// The full size, to which the targets apply.
     Long,
-    /// The same code in seconds.
+    /// A reduced size that runs the same code in seconds.
     Short,
 }
 
 impl Size {
-    /// One of two counts.
+    /// Returns `long` or `short`, depending on the size.
     pub(crate) fn pick<T>(self, long: T, short: T) -> T {
         match self {
             Self::Long => long,
@@ -33,31 +33,32 @@ impl Size {
         }
     }
 
-    /// Which percentile of a run's latencies is judged. In the short form's seconds one pause of a disk
-    /// that others use too is more than one request of a hundred, and says nothing about the server.
+    /// The latency percentile that is compared with the target. The short form lasts only seconds, so one stall of a
+    /// shared disk would delay more than 1 % of its requests, and p99 would say nothing about the server.
     pub(crate) fn percentile(self) -> usize {
         self.pick(99, 50)
     }
 
-    /// What a time or a size is held against.
+    /// Returns the limit for a measured time: the target, multiplied by [`SLACK`] in the short form.
     pub(crate) fn bound(self, target: Duration) -> Duration {
         self.pick(target, target * SLACK)
     }
 }
 
-/// Where a part runs, and with what. `cargo xtask accept` supplies the hidden flags.
+/// The environment and options with which a part runs. `cargo xtask accept` supplies the hidden flags.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct Setup {
-    /// Measure this binary, and build none
+    /// Measure this binary instead of building one
     #[arg(long = "binary", value_name = "PATH", value_parser = existing)]
     pub chronik: PathBuf,
     /// The binary that `upgrade` starts from, and that `transactions` and `registry` compare with
     #[arg(long = "old-binary", value_name = "PATH", value_parser = existing)]
     pub old_chronik: Option<PathBuf>,
-    /// For `cluster`, `transactions` and `compare`: a few minutes at full size, on an `experiment` build and without a page
+    /// For `cluster`, `transactions` and `compare`: run for a few minutes at full size, on an `experiment` build. No
+    /// page is written
     #[arg(long)]
     pub quick: bool,
-    /// For `cluster`: check the run itself, in the short form, with nodes of Kafka in place of the binary's
+    /// For `cluster`: test the run itself, in the short form, against Kafka nodes instead of Chronik nodes
     #[arg(long, requires = "kafka")]
     pub against_kafka: bool,
     /// The release of Kafka to compare with
@@ -69,25 +70,25 @@ pub struct Setup {
     /// For `aged`: the size of the large log alone, for a small disk. No page is written
     #[arg(long, value_name = "MB")]
     pub log_megabytes: Option<u32>,
-    /// A folder on a real disk; parts make folders of their own in it and remove them
+    /// A folder on a real disk, in which parts create and remove their own folders
     #[arg(long, hide = true)]
     pub work: PathBuf,
-    /// The checkout, for the part that builds it
+    /// The repository checkout, for the part that builds it
     #[arg(long, hide = true)]
     pub repository: PathBuf,
-    /// The program around librdkafka, where it could be built
+    /// The load program that uses librdkafka, if it could be built
     #[arg(long, hide = true)]
     pub librdkafka: Option<PathBuf>,
     /// The directory in which `cargo xtask setup` installs the third-party clients
     #[arg(long, hide = true)]
     pub installed: PathBuf,
-    /// The program that prepares a real Kafka, where there is one
+    /// The program that prepares a real Kafka, if one is available
     #[arg(long, hide = true)]
     pub kafka: Option<PathBuf>,
-    /// Whether this process has a network of its own, in which it may make others
+    /// Whether this process has its own network namespace, in which it may create others
     #[arg(long, hide = true)]
     pub own_network: bool,
-    /// Whether a missing tool or right is a failure instead of a skip, as in CI
+    /// Whether a missing tool or privilege is a failure instead of a skip, as in CI
     #[arg(long, hide = true)]
     pub strict: bool,
     #[command(flatten)]
@@ -100,13 +101,13 @@ pub(crate) fn existing(path: &str) -> std::io::Result<PathBuf> {
 }
 
 impl Setup {
-    /// Whether its flags change what is measured, so that the results must not be kept.
+    /// Whether the flags change what is measured, in which case the results must not be stored.
     pub fn is_trial(&self) -> bool {
         let is_scaled = self.scale.is_some() || self.log_megabytes.is_some();
         self.quick || is_scaled || self.compare != compare::Options::default()
     }
 
-    /// Makes the folder empty: what a killed run has left there, mounted images included, goes.
+    /// Empties the working folder of everything that a killed run has left there, including mounted images.
     pub fn clean(&self) -> Result<(), Failure> {
         let failed = || Failure::io(self.work.display());
         std::fs::create_dir_all(&self.work).map_err(failed())?;
@@ -121,7 +122,7 @@ impl Setup {
             .map_err(failed())
     }
 
-    /// A new network has a loopback that is down.
+    /// Brings up the loopback interface, which is down in a new network namespace.
     pub fn raise_loopback(&self) -> Result<(), Failure> {
         match self.own_network {
             true => tools::run(Command::new("ip").args(["link", "set", "lo", "up"])).map(drop),
@@ -129,7 +130,7 @@ impl Setup {
         }
     }
 
-    /// A folder that goes away with its value.
+    /// Creates a temporary folder that is removed when the value is dropped.
     pub(crate) fn folder(&self, name: &str) -> Result<tempfile::TempDir, Failure> {
         std::fs::create_dir_all(&self.work).map_err(Failure::io(self.work.display()))?;
         tempfile::Builder::new()
@@ -138,7 +139,8 @@ impl Setup {
             .map_err(Failure::io(self.work.display()))
     }
 
-    /// A single node of the binary. It sees these environment variables and none of ours.
+    /// Returns a launcher for a single node. The node gets only these environment variables, and inherits none from
+    /// this process.
     pub(crate) fn node(
         &self,
         data: &Path,
@@ -156,7 +158,7 @@ impl Setup {
         &self.chronik
     }
 
-    /// Without any tool, for tests that start nothing.
+    /// Returns a setup without any tools, for tests that start no process.
     #[cfg(test)]
     pub(crate) fn bare(strict: bool) -> Self {
         Self {
@@ -166,8 +168,8 @@ impl Setup {
     }
 }
 
-/// Runs a part's clients to the end. Each part has a runtime of its own, so that nothing of one
-/// is left when the next one measures.
+/// Runs a part's clients to completion. Each part has its own runtime, so that none of its tasks are left when the next
+/// part measures.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -177,7 +179,7 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Res
         .block_on(work)
 }
 
-/// Progress for whoever waits.
+/// Prints a progress line to standard error.
 pub(crate) fn progress(line: impl std::fmt::Display) {
     eprintln!("  {line}");
 }

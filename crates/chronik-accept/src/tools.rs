@@ -1,4 +1,4 @@
-//! Programs of others: whether they are there, and running them to their end.
+//! Checks for external programs and runs them.
 
 use std::process::{Command, Stdio};
 
@@ -6,7 +6,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::Failure;
 
-/// Whether a program can be started; `probe` makes it end at once.
+/// Whether a program can be started. `probe` is an argument that makes the program exit immediately.
 pub(crate) fn is_there(program: &str, probe: &str) -> bool {
     Command::new(program)
         .arg(probe)
@@ -17,12 +17,12 @@ pub(crate) fn is_there(program: &str, probe: &str) -> bool {
         .is_ok()
 }
 
-/// Whether this process may mount file systems, as far as its user tells.
+/// Whether this process runs as root, which mounting file systems requires.
 pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// Lets this process have as many files open as the system allows it.
+/// Raises this process's soft limit on open files to the hard limit.
 pub(crate) fn raise_open_files() -> Result<(), Failure> {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -30,7 +30,8 @@ pub(crate) fn raise_open_files() -> Result<(), Failure> {
         .map_err(|e| Failure::new(format!("the limit of open files cannot be raised: {e}")))
 }
 
-/// Runs a command to its end; its complaint is the failure.
+/// Runs a command to completion and returns its standard output. If the command fails, the error contains its standard
+/// error.
 pub(crate) fn run(command: &mut Command) -> Result<String, Failure> {
     let shown = format!("{command:?}");
     let output = command

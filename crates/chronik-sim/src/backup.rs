@@ -1,4 +1,4 @@
-//! The object store of the `backup` scenario, and the checker of what is in it (I18).
+//! The object store of the `backup` scenario, and the checker of the store's contents (I18).
 
 mod checker;
 mod contents;

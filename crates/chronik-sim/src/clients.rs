@@ -1,8 +1,9 @@
-//! Clients: writers, readers, one who asks for log ends, and the judge who reads everything.
+//! The simulated clients: writers, readers, a client that polls the log end offsets, and the final check that reads
+//! everything.
 //!
-//! Values are unique and name their content, so that a reader can tell damage from a record.
-//! A writer is idempotent and tries again, or plain and tries once: a plain one that tries again
-//! may write twice, as in Kafka. Absent: what is right and wrong; the checker knows that.
+//! Values are unique and determine their record's bytes, so that a reader can detect corruption. A writer is either
+//! idempotent and retries, or plain and never retries, because a plain writer that retries may write a duplicate, as in
+//! Kafka. Absent: the evaluation of the history, which the checker does.
 
 mod auto_create;
 mod backup;
@@ -54,27 +55,27 @@ use crate::settings::Settings;
 
 pub(crate) const TOPIC: &str = "t";
 const PARTITIONS: i32 = 3;
-/// Content beyond a value's number.
+/// The maximum size of the filler that follows a value's number.
 const FILLER_MAX: u64 = 6 << 10;
 /// The filler repeats after this many bytes.
 const FILLER_PERIOD: usize = 256;
-/// More than a batch of one record needs beside the filler.
+/// An upper bound on the bytes that a batch of one record needs in addition to the filler.
 const BATCH_OVERHEAD: u64 = 100;
 
-/// What all clients share.
+/// The state that all clients share.
 #[derive(Clone, Debug)]
 pub(crate) struct Clients {
     pub(crate) seed: u64,
     pub(crate) settings: Settings,
     pub(crate) recorder: Recorder,
-    /// Where they find the nodes.
+    /// The addresses of the nodes.
     pub(crate) addresses: Vec<String>,
     pub(crate) roster: Roster,
-    /// Of the topic that they use.
+    /// The replication factor of the clients' topics.
     pub(crate) replicas: i16,
     /// The longest pause of a writer between two records, in milliseconds.
     pub(crate) pause_max: u64,
-    /// Whether some of the topics that come and go are `quorum-memory`.
+    /// Whether some of the short-lived topics use `quorum-memory`.
     pub(crate) has_memory_topics: bool,
     pub(crate) stopping: Arc<AtomicBool>,
     pub(crate) groups: Groups,
@@ -96,7 +97,7 @@ fn partitions() -> impl Iterator<Item = PartitionId> {
     (0..PARTITIONS).map(PartitionId::new)
 }
 
-/// All records that a partition has now.
+/// Reads all records that a partition currently has.
 async fn read_all(
     client: &Client,
     topic: &str,
@@ -153,7 +154,7 @@ impl Clients {
         }
     }
 
-    /// Makes the topic that all others use.
+    /// Creates the topic that the other clients use.
     pub(crate) async fn create_topic(self) -> turmoil::Result {
         let batch_bytes = self.settings.batch_bytes_max;
         // A batch must fit into a segment.
@@ -169,7 +170,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Returns once the topic is there.
+    /// Creates a topic, and retries until it exists.
     async fn make_topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) {
         let config = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let topic = NewTopic {
@@ -192,7 +193,7 @@ impl Clients {
         self.recorder.note(format_args!("{name} is there"));
     }
 
-    /// Two idempotent writers and a plain one, until they are told to stop.
+    /// Runs two idempotent writers and a plain one until the scenario stops the clients.
     pub(crate) async fn write(self) -> turmoil::Result {
         let mut writers = JoinSet::new();
         for (process, idempotent) in [(1, true), (2, true), (3, false)] {
@@ -229,7 +230,7 @@ impl Clients {
                     continue;
                 }
             };
-            // Its records have their results before the process goes on with the next producer.
+            // The writer waits for the results of all these records before it continues with a new producer.
             let mut results = JoinSet::new();
             for _ in 0..20 + rng.below(200) {
                 if self.is_stopping() {
@@ -252,15 +253,15 @@ impl Clients {
         }
     }
 
-    /// The number of a writer's one large record and the size of its filler. The first writer's fills
-    /// a batch of the largest size.
+    /// Returns the sequence number of a writer's single large record and the size of its filler. The first writer's
+    /// record fills a batch of the maximum size.
     fn large_record(&self, process: u32, rng: &Rng) -> Option<(u64, u64)> {
         let largest = self.settings.batch_bytes_max? - BATCH_OVERHEAD;
         let size = match process {
             1 => largest,
             _ => rng.below(largest >> rng.below(4)),
         };
-        // In half of the cases the node has written almost nothing before.
+        // In half of the cases the large record is the first, so that the node has written almost nothing before it.
         Some((1 + rng.below(100) * rng.below(2), size))
     }
 
@@ -284,7 +285,7 @@ impl Clients {
         async move {
             let result = match delivery {
                 Ok(delivery) => delivery.await,
-                // It was not even queued.
+                // The record was not even queued.
                 Err(cause) => Err(SendError {
                     cause,
                     maybe_written: false,
@@ -303,7 +304,7 @@ impl Clients {
         }
     }
 
-    /// Two readers and one who asks for log ends, until they are told to stop.
+    /// Runs two readers and a client that polls the log end offsets, until the scenario stops the clients.
     pub(crate) async fn read(self) -> turmoil::Result {
         let mut readers = JoinSet::new();
         readers.spawn(self.clone().reader(11));
@@ -385,7 +386,8 @@ impl Clients {
 
     fn read_failed(&self, process: u32, error: &ClientError) {
         match error.root() {
-            // Nothing is ever deleted, and nobody may read what can still go away.
+            // These errors are violations, because no record is ever deleted, and a consumer must not read records that
+            // can still be truncated.
             ClientError::OffsetOutOfRange { .. } | ClientError::Batch { .. } => {
                 self.recorder.violation(format_args!("{process}: {error}"));
             }
@@ -409,8 +411,7 @@ impl Clients {
         }
     }
 
-    /// What a leader tells is not below what was told before, unless an older leader told it that
-    /// does not know yet of its successor.
+    /// Checks that a log end offset never decreases, unless it comes from a stale leader with an older epoch.
     fn compare_log_ends(
         &self,
         known: &mut BTreeMap<PartitionId, (Option<LeaderEpoch>, Offset)>,
@@ -439,7 +440,8 @@ impl Clients {
         for (partition, listed) in found {
             let listed = listed?;
             ends.insert(partition, listed);
-            // With several nodes a leader that was replaced may tell an old one, until it knows.
+            // With several nodes, a deposed leader may return a stale offset until it learns of its successor. So the
+            // history then records offsets only once the clients are stopping.
             if self.addresses.len() == 1 || self.is_stopping() {
                 let operation = Operation::LogEnd {
                     at: at(partition),
@@ -452,8 +454,8 @@ impl Clients {
         Some(ends)
     }
 
-    /// After all faults: every partition takes a write, everything is read, and so are the groups'
-    /// committed offsets.
+    /// The final check after all faults: writes to every partition, and reads all records and the groups' committed
+    /// offsets.
     pub(crate) async fn judge(self) -> turmoil::Result {
         let process = 31;
         let client = self.connect().await;
@@ -524,7 +526,8 @@ impl Clients {
     }
 }
 
-/// A producer with one batch in flight has no gap in its sequence, whether its state expired or not.
+/// Whether the error reports a sequence gap or an unknown producer. A producer with one batch in flight must never get
+/// these errors, even if its state has expired.
 fn is_fatal_to_a_producer(error: &ClientError) -> bool {
     matches!(
         error.code(),
@@ -547,7 +550,7 @@ fn record_send(
     recorder.ended(process, invoked, outcome, operation);
 }
 
-/// The bytes of a value: its number, and a filler that follows from it.
+/// Returns the bytes of a value: its number, and a filler that is derived from the number.
 fn content(value: Value, size: u64) -> Bytes {
     let size = usize::try_from(size).unwrap_or(0);
     let filler = filler(value).repeat(size.div_ceil(FILLER_PERIOD));
@@ -560,7 +563,7 @@ fn filler(value: Value) -> [u8; FILLER_PERIOD] {
     std::array::from_fn(|at| first.wrapping_add(at as u64).to_le_bytes()[0])
 }
 
-/// The value that this is the content of, if it is whole.
+/// Returns the value that these bytes encode, or `None` if they are corrupt.
 pub(crate) fn value_of(content: &Bytes) -> Option<Value> {
     let (number, rest) = content.split_first_chunk()?;
     let value = Value(u64::from_be_bytes(*number));

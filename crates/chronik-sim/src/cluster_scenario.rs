@@ -1,17 +1,16 @@
-//! Three real nodes that form a cluster, their clients, and faults from the seed. In half of the seeds
-//! cluster operations run meanwhile, and nodes join and leave (`schedule`).
+//! The `cluster` scenario: three real nodes that form a cluster, their clients, and faults drawn from the seed. In half
+//! of the seeds, cluster operations run meanwhile, and nodes join and leave (`schedule`).
 //!
 //! ```text
-//! start, one by one ─► form ─► topic on all ─► clients at work, trouble after trouble
-//!      ─► all healed ─► operations complete
+//! start, one by one ─► form ─► topic on all ─► clients at work, fault after fault
+//!      ─► all faults end ─► operations complete
 //!      ─► every partition led and in sync ─► groups stable ─► clients end
 //!      ─► every partition takes a write ─► everything is read ─► replicas are compared ─► the checker
 //! ```
-//! Checked beside what `node_scenario` and `watch` do: I12 (after the last trouble every partition
-//! has its leader and all replicas in sync within bounded time, and clients succeed), I2 (all
-//! replicas hold the same batches), I4 (all images are equal) and I11 (of each key the last record
-//! stays on every replica).
-//! Absent: a process that stands still while its own clock goes on; here its timers end in time.
+//! In addition to the checks of `node_scenario` and `watch`, this scenario checks I12 (after the last fault, every
+//! partition has a leader and all replicas in sync within bounded time, and clients succeed), I2 (all replicas hold
+//! the same batches), I4 (all metadata images are equal) and I11 (every replica keeps the last record of each key).
+//! Absent: a process that is paused while its clock keeps running. The timers of a stalled node fire on time here.
 
 pub mod absences;
 pub mod backup;
@@ -53,11 +52,11 @@ use crate::settings::Settings;
 use crate::trouble::millis;
 use crate::world::{Stuck, World};
 
-/// The nodes that form the cluster.
+/// The number of nodes that initially form the cluster.
 const FOUNDERS: usize = 3;
 
-/// Runs a seed to its end; with `only`, all faults are of that kind, the limits are not drawn and
-/// there are no cluster operations.
+/// Runs a seed to its end. With `only`, all faults are of that kind, the settings are fixed and there are no cluster
+/// operations.
 #[must_use]
 pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     let shape = only.map_or_else(|| Shape::draw(seed), |_| Shape::FIXED);
@@ -120,8 +119,8 @@ fn all(
     world.start("operators", clients.clone().unsettle());
     world.start("askers", clients.clone().ask_for_missing_topics());
     if only.is_none() {
-        // Where a majority may form the cluster the third may still be to come: until then a second
-        // process with its settings would be the first.
+        // If a majority can form the cluster, the third node may not have joined yet. A fault that duplicates that node
+        // must wait, or the duplicate process would be the first to register.
         world.until_ready()?;
     }
     make_faults(world)?;
@@ -160,7 +159,7 @@ pub(crate) fn inspectors(world: &World<'_>) -> Vec<Inspector> {
     machines.filter_map(Machine::inspector).collect()
 }
 
-/// What these nodes show, if that is the same.
+/// Returns the metadata image of these nodes, if they all have the same one.
 pub(crate) fn shown_by_all(nodes: &[Inspector]) -> Option<Arc<MetadataImage>> {
     let images: Vec<_> = nodes.iter().map(Inspector::image).collect();
     let first = images.first().cloned().flatten()?;
@@ -168,7 +167,7 @@ pub(crate) fn shown_by_all(nodes: &[Inspector]) -> Option<Arc<MetadataImage>> {
     is_common.then_some(first)
 }
 
-/// The image of all nodes in service, if it is the same and no other node is registered.
+/// Returns the metadata image if all nodes in service have the same one and no other node is registered.
 fn common_image(world: &World<'_>) -> Option<Arc<MetadataImage>> {
     let nodes = inspectors(world);
     let in_service = world.roster.machines();
@@ -202,8 +201,9 @@ fn replicas(world: &World<'_>) -> Vec<Vec<Replica>> {
     all.into_values().collect()
 }
 
-/// Retention looks at segments, which end elsewhere after some restarts: a replica may have deleted
-/// more than its leader, and never less.
+/// Whether all replicas have the same, fully committed log end. Log starts may differ, because retention deletes whole
+/// segments and segment boundaries can differ after restarts. A replica may have deleted more than its leader, but
+/// never less.
 fn ends_are_equal(world: &World<'_>) -> bool {
     is_whole(world)
         && replicas(world).iter().all(|replicas| {
@@ -219,7 +219,7 @@ fn ends_are_equal(world: &World<'_>) -> bool {
         })
 }
 
-/// For whoever looks for the replica that differs.
+/// Logs the offsets of every replica, to help find the replica that differs.
 fn tell_ends(world: &World<'_>) {
     for replica in replicas(world).iter().flatten() {
         let key = replica.log.key();
@@ -229,7 +229,7 @@ fn tell_ends(world: &World<'_>) {
     }
 }
 
-/// I2, from where all replicas of a partition begin.
+/// Checks I2, starting at the highest log start offset among a partition's replicas.
 fn compare_replicas(world: &World<'_>, clients: &Clients) {
     for replicas in replicas(world) {
         let key = replicas[0].log.key();
@@ -276,7 +276,7 @@ fn name(topic: &TopicName, partition: PartitionId) -> String {
     format!("{topic}-{partition}")
 }
 
-/// All batches of a log from an offset on.
+/// Returns all batches of a log from an offset on.
 fn contents(log: &PartitionLog, start: Offset) -> Result<Bytes, String> {
     let (end, mut from, mut bytes) = (log.offsets().log_end, start, BytesMut::new());
     while from < end {

@@ -1,7 +1,7 @@
-//! The run `compare`: Chronik beside a real Kafka, interleaved on one machine.
+//! The `compare` run: measures Chronik and a real Kafka in alternation on one machine.
 //!
-//! The main figure is the broker's CPU time per GB: on a shared machine it repeats within a few percent where
-//! throughput does not. [`NOTES`] has the method.
+//! The main figure is the broker's CPU time per GB, because on a shared machine it is reproducible within a few
+//! percent, whereas throughput is not. [`NOTES`] describes the method.
 
 mod broker;
 mod capped;
@@ -112,7 +112,7 @@ pub(crate) struct Options {
     /// Records of 1 KiB in a throughput run
     #[arg(long)]
     records: Option<u64>,
-    /// The most rounds that warm up Kafka
+    /// Maximum number of rounds for warming up Kafka
     #[arg(long)]
     warmup_rounds: Option<usize>,
     /// Measured seconds of a steady load
@@ -123,16 +123,16 @@ pub(crate) struct Options {
     no_fill: bool,
 }
 
-/// How much is measured.
+/// The size of a comparison: its pairs, records, durations and rows.
 struct Plan {
     pairs: usize,
     records: u64,
     warmup_rounds_max: usize,
     seconds: f64,
     fill: bool,
-    /// Why nothing can be claimed; empty for the full form.
+    /// The reasons why the results support no performance claim. Empty for a full run.
     shortfalls: Vec<&'static str>,
-    /// Empty for all.
+    /// The rows to measure. An empty list selects all rows.
     rows: Vec<String>,
 }
 
@@ -165,7 +165,7 @@ impl Plan {
         };
         let pairs = options.pairs.unwrap_or(pairs);
         let seconds = options.seconds.unwrap_or(seconds);
-        // Only bursts touch new memory fast enough for its cost to matter.
+        // Only the burst workloads touch new memory fast enough for its cost to matter.
         let needs_fill = [THROUGHPUT, TLS].contains(&part);
         let fill = needs_fill && is_full && !options.no_fill;
         let shortfalls = [
@@ -237,7 +237,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         )?;
         return Ok(outcome);
     }
-    // Declared before the brokers, so that it is unmounted after they have ended.
+    // The volume is declared before the brokers, so that it is unmounted after they have exited.
     let volume = is_capped.then(|| CappedVolume::mount(folder.path()));
     let volume = volume.transpose()?;
     let dir = volume
@@ -271,7 +271,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     let mut warm = |broker: &Broker| {
         let mut is_warm = part != STEADY && session.warm(broker)?;
         if let Some(clients) = &mut clients {
-            // The clients' own JVM needs a round in any case.
+            // At least one round runs even if the broker is already warm, because the clients' JVM needs a warm-up too.
             for _ in 0..plan.warmup_rounds_max {
                 is_warm |= session.steady(broker, clients, loads, 0)?;
                 if is_warm {
@@ -287,7 +287,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     let kafka = Broker::kafka(setup, dir, tls.as_ref(), loads.is_empty())?;
     let is_kafka_warm = warm(&kafka)?;
 
-    // Each steady load has its own pairs, so that a disturbance costs only one of them.
+    // Each steady load has its own pairs of runs, so that a disturbance forces the repetition of only one load.
     let chosen = loads
         .chunks(1)
         .filter(|load| plan.measures_row(load[0].name));

@@ -1,5 +1,5 @@
-//! `kill -9`, again and again, under idempotent load over several partitions with up to five
-//! batches in flight each: nothing may be lost, moved or there twice (I1, I2, I7, I13).
+//! Kills a node repeatedly with `kill -9` under idempotent load on several partitions, with up to five batches in
+//! flight each. No record may be lost, moved or duplicated (I1, I2, I7, I13).
 
 use chronik_testkit::Reserved;
 
@@ -18,7 +18,7 @@ async fn kill(setup: &Setup, rounds: usize) -> Result<Outcome, Failure> {
     let mut node = setup.node(folder.path(), &at, &[]).start()?;
     let load = Load::start(&node.kafka).await?;
     for round in 1..=rounds {
-        // Not always at the same point of a window.
+        // The amount of load varies, so that the kill does not always hit the same point of a group commit.
         load.progress(700 + round * 337 % 500).await?;
         node.kill()?;
         node = setup.node(folder.path(), &at, &[]).start()?;

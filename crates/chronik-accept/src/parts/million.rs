@@ -1,5 +1,5 @@
-//! Many records of 1 KiB with acks=all, and every byte of them read back by two clients that share
-//! no code: ours, and librdkafka's kcat.
+//! Writes many records of 1 KiB with acks=all, and reads every byte back with two clients that share no code: Chronik's
+//! own, and librdkafka's kcat.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -72,7 +72,7 @@ fn judge(outcome: &mut Outcome, client: &str, records: u64, checked: &Checked) {
     );
 }
 
-/// Reads the topic with kcat, which prints each record behind a line of its own.
+/// Reads the topic with kcat, which prints a header line before each record.
 fn kcat(kafka: &str, written: &Written) -> Result<Checked, Failure> {
     let mut child = Command::new("kcat")
         .args(["-b", kafka, "-C", "-e", "-q", "-o", "beginning"])
@@ -88,7 +88,7 @@ fn kcat(kafka: &str, written: &Written) -> Result<Checked, Failure> {
     let reading = parse(output, |partition, value| {
         checker.check(partition, None, value)
     });
-    // After a failure it still writes; nobody reads on.
+    // After a parse failure kcat is killed, because it would block on output that is no longer read.
     if reading.is_err() {
         let _ = child.kill();
     }
@@ -100,7 +100,7 @@ fn kcat(kafka: &str, written: &Written) -> Result<Checked, Failure> {
     }
 }
 
-/// Passes on each record's partition and value. The offsets of a partition must count up from 0.
+/// Calls `record` with each record's partition and value. The offsets of a partition must count up from 0.
 fn parse(mut output: impl BufRead, mut record: impl FnMut(u32, &[u8])) -> Result<(), Failure> {
     let mut next_offsets = BTreeMap::new();
     let (mut line, mut value) = (String::new(), Vec::new());

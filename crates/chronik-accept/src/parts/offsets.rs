@@ -1,9 +1,9 @@
-//! Committed offsets: how long a node that was killed needs until every group has its own again, and
-//! how long a commit takes.
+//! Measures how long a killed node takes to serve every group's committed offsets again, and how long an offset commit
+//! takes.
 //!
-//! A start is measured from `exec` to the last of the first right answers: for every partition of
-//! `__consumer_offsets` one client is there before the node, tries to connect every millisecond, and
-//! asks for all offsets of one group until they are what was committed.
+//! A start is timed from `exec` until every partition of `__consumer_offsets` has returned a correct response. For each
+//! partition, one client tries to connect every millisecond, and then requests all offsets of one group until they
+//! match what was committed.
 
 mod commit_load;
 
@@ -38,7 +38,7 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut node = setup.node(folder.path(), &at, &[]).start()?;
     let first = Connection::connect(&node.kafka).await?;
     create_topic(&first, TOPIC, PARTITIONS).await?;
-    // It makes the topic of the offsets, where there is none.
+    // This request creates `__consumer_offsets` if it does not exist.
     Client::connect(std::slice::from_ref(&node.kafka))
         .await?
         .group_offsets("0")
@@ -91,7 +91,8 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Commits at a moderate rate, beside what a window costs the same node in the same time.
+/// Commits offsets at a moderate rate, and compares their latency with that of the node's journal group commits in the
+/// same period.
 async fn commits(
     node: &Node,
     size: Size,

@@ -1,5 +1,5 @@
-//! Fetches that wait for a record: a thousand of them may cost next to nothing while none comes,
-//! and all of them are answered when one comes.
+//! Checks fetches that wait for a record: a thousand of them must use almost no CPU while no record arrives, and all
+//! must complete when a record arrives.
 
 use std::time::Duration;
 
@@ -16,15 +16,15 @@ use crate::requests::{
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size, tools};
 
-/// CPU per minute that is allowed.
+/// The CPU time per minute that the waiting fetches may add.
 const CPU_MAX: Duration = Duration::from_millis(20);
-/// Milliseconds in a minute, of the whole node.
+/// The limit on the whole node's CPU time, in milliseconds per minute.
 const IDLE: Check = Check::at_most(60.0, 20.0);
 
 /// How long a fetch may wait at the node.
 const MAX_WAIT: Duration = Duration::from_secs(180);
 
-/// Little to fill, where there is little time to wait until that is done.
+/// Small journal files for the short form, which has little time to wait while the node pre-fills them.
 const SMALL: [(&str, &str); 1] = [("CHRONIK_JOURNAL_FILE_BYTES", "1048576")];
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -34,7 +34,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 async fn parked(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let count = size.pick(1000, 200);
     let idle = size.pick(Duration::from_secs(60), Duration::from_secs(5));
-    // A new node fills its next journal file, and threads without work go away after 10 s.
+    // The node needs time to become idle: a new node pre-fills its next journal file, and idle threads exit after 10 s.
     let settle = size.pick(Duration::from_secs(15), Duration::from_secs(1));
     tools::raise_open_files()?;
     let folder = setup.folder("parked")?;
@@ -103,7 +103,7 @@ async fn parked(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// What a node uses that is left alone.
+/// Returns the CPU time that the node uses during `idle`, after waiting for `settle`.
 async fn cpu_of_idle(node: &Node, settle: Duration, idle: Duration) -> Result<Duration, Failure> {
     tokio::time::sleep(settle).await;
     let before = Cpu::of(node.pid())?;

@@ -1,9 +1,9 @@
-//! Many partitions on one node: how fast they are made, what they cost at rest, and what it costs
-//! that a load is spread over all of them.
+//! Measures many partitions on one node: their creation time, their memory when idle, and the CPU cost of spreading a
+//! load over all of them.
 //!
-//! The load is the same twice: ten batches of 4 KiB in each request, to ten partitions. On one node
-//! these are always the same ten, and there are no others; on the other they go through all. The
-//! node that is not measured stands still.
+//! Two nodes get the same load: each request has ten batches of 4 KiB for ten partitions. The first node has only these
+//! ten partitions. On the second node, the requests cycle through all partitions. The node that is not being measured
+//! is paused.
 
 use std::time::{Duration, Instant};
 
@@ -24,14 +24,14 @@ const CREATE_MAX: Duration = Duration::from_millis(400);
 const IDLE_BYTES_MAX: u64 = 10_000_000;
 const TIMES_MAX: f64 = 3.0;
 
-/// Partitions of a topic, which is made by one request.
+/// The number of partitions in each topic. One request creates a whole topic.
 const THOUSAND: i32 = 1000;
-/// Batches of a request.
+/// The number of batches in a request.
 const SPREAD: i32 = 10;
-/// Records of a batch.
+/// The number of records in a batch.
 const BATCH_RECORDS: usize = 4;
 
-/// What a node does a moment after a load belongs to it.
+/// How long CPU time is still counted after a load, because the node's deferred work is part of the load's cost.
 const AFTERWARDS: Duration = Duration::from_millis(500);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -100,7 +100,7 @@ fn rate(size: Size) -> u64 {
     size.pick(50_000_000, 8_000_000)
 }
 
-/// A node with topics of a thousand partitions each, started again since they were made.
+/// Creates topics of a thousand partitions each on a new node, restarts the node and returns it.
 async fn create_many(
     setup: &Setup,
     size: Size,
@@ -112,7 +112,7 @@ async fn create_many(
     let idle = size.pick(Duration::from_secs(15), Duration::from_millis(500));
     let node = setup.node(data, at, &[]).start()?;
     let connection = Connection::connect(&node.kafka).await?;
-    // The first topic of a node waits for its controller.
+    // The first topic is not timed, because its creation waits for the node's controller.
     create_topic(&connection, "first", 1).await?;
     tokio::time::sleep(idle).await;
     let empty = resident_bytes(node.pid())?;
@@ -171,12 +171,12 @@ fn partition_count(to: &[Destination]) -> u64 {
         .sum()
 }
 
-/// The CPU time that a node uses for a GB of a load over all partitions of some topics.
+/// Returns the CPU time that a node uses per GB of a load on all partitions of these topics.
 async fn cost(node: &Node, size: Size, to: &[Destination]) -> Result<Duration, Failure> {
     let time = size.pick(Duration::from_secs(10), Duration::from_secs(2));
     let batches = SPREAD.unsigned_abs() as usize;
     let options = |limit| bench::fixed_rate(rate(size), batches, BATCH_RECORDS, limit);
-    // Each partition has its files before counting begins.
+    // A first load creates the files of every partition before the measurement begins.
     let two_rounds = Limit::Records(2 * partition_count(to) * BATCH_RECORDS as u64);
     bench::write(&node.kafka, to, &options(two_rounds)).await?;
     check_all_written(node, to).await?;
@@ -189,7 +189,7 @@ async fn cost(node: &Node, size: Size, to: &[Destination]) -> Result<Duration, F
     Ok(used.mul_f64(1e9 / written as f64))
 }
 
-/// A load that left partitions out would cost too little.
+/// Checks that every partition has records, because a load that skipped partitions would understate the cost.
 async fn check_all_written(node: &Node, to: &[Destination]) -> Result<(), Failure> {
     let client = Client::connect(std::slice::from_ref(&node.kafka)).await?;
     for Destination {

@@ -1,8 +1,8 @@
-//! Power cuts under load, each on what the last one left (I1, I2, I7, I13).
+//! Simulates power cuts under load, each on the disk state that the previous cut left (I1, I2, I7, I13).
 //!
-//! The node stands still while its disk is copied, so what it acknowledged it acknowledged before
-//! the copy began. A control run with `quorum-memory`, which promises nothing here, has to lose
-//! records: otherwise the cut is no cut, and the run proves nothing.
+//! The node is paused while its disk is copied, so all its acknowledgements precede the copy. A control run with
+//! `quorum-memory`, which gives no guarantee here, must lose records. Otherwise the simulated cut discards no data, and
+//! the run proves nothing.
 
 use std::path::Path;
 
@@ -14,14 +14,18 @@ use crate::load::Load;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size, tools};
 
-/// Small journal files and frequent checkpoints: every round goes through all of them.
+/// Small journal files and frequent checkpoints, so that every round rotates journal files and takes checkpoints.
 const SMALL: [(&str, &str); 2] = [
     ("CHRONIK_JOURNAL_FILE_BYTES", "8388608"),
     ("CHRONIK_CHECKPOINT_MAX_BYTES", "4194304"),
 ];
 
-/// The rounds take turns: any load is a burst, for which no segment is synced; all appends are synced in their
-/// segments, as only large ones are otherwise; few bytes count as large, so the ways alternate; none of these.
+/// Settings that force different write paths. The rounds cycle through them:
+///
+/// 1. The defaults.
+/// 2. Any load counts as a burst, during which no segment is synced.
+/// 3. All appends are synced in their segments, as only large ones normally are.
+/// 4. A few KiB count as a large append, so that the journal and the segment syncs alternate.
 const FORCED: [&[(&str, &str)]; 4] = [
     &[],
     &[
@@ -51,7 +55,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let keep = setup.work.join("power-control-history.jsonl");
     let mut control = block_on(cut(setup, 1, "quorum-memory", &keep))?;
     let lost = !control.broken.is_empty();
-    // How many is enough to know; which they are is of no interest.
+    // The report needs only the number of violations, not their details.
     control.broken.iter_mut().for_each(String::clear);
     let _ = std::fs::remove_file(&keep);
     outcome.judge(
@@ -63,7 +67,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Why this machine cannot do it, if it cannot.
+/// Returns the reason why this machine cannot simulate power cuts, or `None` if it can.
 fn impossible(setup: &Setup) -> Result<Option<String>, Failure> {
     if !tools::is_root() {
         return Ok(Some("needs root, to mount".to_owned()));
@@ -80,7 +84,7 @@ async fn cut(
     keep: &Path,
 ) -> Result<Judgement, Failure> {
     let work = setup.folder("power")?;
-    // Dropped before the folder that its image is in, after the node that is on it.
+    // The image must be dropped after the node that runs on it, and before the folder that contains it.
     let image = Image::create(work.path())?;
     let data = image.folder().join("data");
     let at = Reserved::new()?;

@@ -1,5 +1,5 @@
-//! What a start reads after `kill -9`: the log is large, the part of it that no checkpoint covers
-//! is small, and only the small part may matter.
+//! Measures how much a node reads when it starts after `kill -9`. The log is large and its part after the last
+//! checkpoint is small. The amount read must depend only on the small part.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use crate::process::BytesRead;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size, bench};
 
-/// Bytes that a start may read with 16 MB that are not checkpointed.
+/// The limit on the bytes that a start reads when 16 MB are not checkpointed.
 const READ_MAX: u64 = 64_000_000;
 const PARTITIONS: i32 = 8;
 
@@ -22,7 +22,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 async fn recovery(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let folder = setup.folder("recovery")?;
     let at = Reserved::new()?;
-    // Of 1,024 bytes each: 1 GB, then 16 MB.
+    // The numbers of records of 1,024 bytes: 1 GB, then 16 MB.
     let (old, new) = size.pick((976_563, 15_625), (97_657, 7_813));
     let node = setup.node(folder.path(), &at, &[]).start()?;
     let earlier = bench::fill(&node.kafka, "old", PARTITIONS, old).await?;
@@ -39,7 +39,8 @@ async fn recovery(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let lag = node.metrics()?.sum("chronik_checkpoint_lag_bytes")?;
     node.kill()?;
     let cold = drop_caches();
-    // The kernel reads the binary for the process too, which is not what this is about.
+    // The binary is loaded into the page cache first, because reading it from disk would count towards the node's
+    // reads.
     std::fs::read(setup.chronik()).map_err(Failure::io("the binary"))?;
     let begun = Instant::now();
     let node = setup.node(folder.path(), &at, &[]).start()?;

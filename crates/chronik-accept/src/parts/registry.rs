@@ -1,7 +1,9 @@
-//! The schema registry with 100,000 versions on three nodes, and what it costs a node that does not use it.
+//! Measures the schema registry with 100,000 versions on three nodes, and its cost to a node that does not use it.
 //!
-//! - `versions`: what the registry holds. - `http`: its client.
-//! - `serving`: lookups and failover. - `checking`: produce throughput with id checks.
+//! - `versions`: the registry's contents.
+//! - `http`: the HTTP client.
+//! - `serving`: lookups and failover.
+//! - `checking`: produce throughput with id checks.
 //! - `unused`: memory with the registry off.
 
 mod checking;
@@ -53,13 +55,14 @@ const POLL_PAUSE: Duration = Duration::from_millis(5);
 /// Three nodes that serve a filled registry.
 struct Registry {
     cluster: Cluster,
-    /// In the order of [`NODES`].
+    /// The registry's listeners, in the order of [`NODES`].
     listeners: Vec<Reserved>,
     versions: Versions,
 }
 
 impl Registry {
-    /// Writes `_schemas` as another registry would have, and hands it over.
+    /// Starts a cluster, fills `_schemas` as another registry would have, and hands the topic over to Chronik's
+    /// registry.
     async fn start(setup: &Setup, size: Size, name: &str) -> Result<Self, Failure> {
         let mut cluster = Cluster::of(setup, System::Chronik, name)?;
         let mut listeners = Vec::new();
@@ -115,7 +118,7 @@ impl Registry {
     }
 }
 
-/// Repeats a request while its status is 5xx, the only correct one while the registry has no leader.
+/// Repeats a request while its status is 5xx, which is the only correct status while the registry has no leader.
 async fn until_available(
     mut request: impl FnMut() -> std::io::Result<Response>,
 ) -> Result<Response, Failure> {

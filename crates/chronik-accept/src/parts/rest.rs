@@ -1,4 +1,4 @@
-//! Resident memory of a node that nobody asks anything, empty and with a million records.
+//! Measures the resident memory of an idle node, both empty and with a million records.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ async fn rest(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Starts a node with defaults, leaves it alone, and looks.
+/// Starts a node with default settings, leaves it idle, and returns its resident memory.
 async fn at_rest(setup: &Setup, data: &std::path::Path, idle: Duration) -> Result<u64, Failure> {
     let at = Reserved::new()?;
     let node = setup.node(data, &at, &[]).start()?;

@@ -1,5 +1,5 @@
-//! `kill -9` under a steady load, with a large log behind it: how long until the next record is
-//! acknowledged, and how much was left to a restart at any time.
+//! Kills a node that has a large log with `kill -9` under a steady load. Measures the time until the next record is
+//! acknowledged, and the peak amount of data that a restart would have to replay.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ const START_MAX: Duration = Duration::from_secs(2);
 const LAG_MAX: u64 = 128 << 20;
 const PARTITIONS: i32 = 8;
 
-/// Between two looks at what is not checkpointed; 20 MB/s make 1 MB of it meanwhile.
+/// The time between two samples of the checkpoint lag. At 20 MB/s the lag grows by 1 MB in this time.
 const LOOK: Duration = Duration::from_millis(50);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -40,14 +40,16 @@ async fn restart(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     create_topic(&Connection::connect(&node.kafka).await?, "new", PARTITIONS).await?;
     let to = [bench::destination("new", PARTITIONS, 4)];
     let record = batch_of_one(0, 1024)?;
-    // Writing as fast as possible leaves more behind than the load that is looked at.
+    // The steady load runs unmeasured first, because filling the log at full speed leaves a larger checkpoint lag than
+    // the measured load does.
     bench::write(&node.kafka, &to, &bench::steady(size, time / 2)).await?;
     let (mut taken, mut lags) = (Vec::new(), Vec::new());
     for time_of in 1..=times {
         let load = bench::connect(&node.kafka, &to, &bench::steady(size, GIVE_UP)).await?;
         let kill = async {
             let begun = Instant::now();
-            // Not always at the same point of a checkpoint, which comes every three seconds.
+            // The duration varies, so that the kill does not always hit the same point of the three-second checkpoint
+            // cycle.
             while begun.elapsed() < time + time_of * time / 13 {
                 lags.push(node.metrics()?.sum("chronik_checkpoint_lag_bytes")?);
                 tokio::time::sleep(LOOK).await;
@@ -96,7 +98,7 @@ async fn restart(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Writes a record as soon as the node takes it.
+/// Produces one record, and retries until the node acknowledges it.
 async fn first_acknowledged(address: &str, record: Bytes, begun: Instant) -> Result<(), Failure> {
     let connection = connect_early(address, begun).await?;
     let request = produce_request("new", 0, record);

@@ -1,4 +1,4 @@
-//! What security costs the clients of a node: many ACLs, and a flood of failing logins.
+//! Measures the cost of security for a node's clients, with many ACLs and with a flood of failing logins.
 //!
 //! The load is `chronik bench` of the measured binary, which reads back what it wrote.
 
@@ -20,11 +20,11 @@ const AUTHORIZER: (&str, &str) = (
     "CHRONIK_AUTHORIZER_CLASS_NAME",
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 );
-/// The least share of the throughput without an authorizer.
+/// The minimum ratio of the throughput with ACLs to the throughput without an authorizer.
 const THROUGHPUT_MIN: f64 = 0.95;
 const ACLS_PER_REQUEST: usize = 1000;
 
-// Kafka's codes.
+// Kafka's codes for resource types, pattern types, operations and permissions.
 const TOPIC: i8 = 2;
 const CLUSTER: i8 = 4;
 const LITERAL: i8 = 3;
@@ -37,7 +37,7 @@ const PASSWORD: &str = "only for this run";
 const LOGINS_PER_SECOND: u32 = 1000;
 const LATENCY_TIMES_MAX: u32 = 2;
 
-/// Produce throughput of two nodes in turn, one without an authorizer and one with many ACLs.
+/// Measures the produce throughput of two nodes in turn, one without an authorizer and one with many ACLs.
 pub(super) fn acls(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let (count, pairs) = (size.pick(10_000, 1000), size.pick(9, 1));
     let folders = (setup.folder("open")?, setup.folder("acls")?);
@@ -50,7 +50,7 @@ pub(super) fn acls(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let guarded = setup.node(folders.1.path(), &at_guarded, &settings);
     let guarded = guarded.start()?;
     block_on(create_acls(&guarded, count))?;
-    // Small requests, because each request is authorized once.
+    // The requests are small, because the cost of authorization is per request.
     let load = [
         "--record-size=100",
         "--batch-size=4KiB",
@@ -76,7 +76,7 @@ pub(super) fn acls(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Two ACLs allow the load; the others name other users and topics.
+/// Creates `count` ACLs. Two of them allow the load, and the rest are for other users and topics.
 async fn create_acls(node: &Node, count: usize) -> Result<(), Failure> {
     let acl = |resource_type, pattern_type, name: &str, principal: String| AclBinding {
         resource_type,
@@ -107,7 +107,7 @@ async fn create_acls(node: &Node, count: usize) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The latency of a client that has logged in, with and without failing logins beside it.
+/// Measures the latency of an authenticated client, with and without concurrent failing logins.
 pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     tools::raise_open_files()?;
     let (folder, at) = (setup.folder("logins")?, Reserved::new()?);
@@ -139,7 +139,8 @@ pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         let measured = std::thread::scope(|scope| {
             let load = scope.spawn(|| produce(setup, &address, &load));
             if kind == 1 {
-                // The flood begins in the warm-up; before it, the load's own logins would queue behind it.
+                // The flood starts once the load is in its warm-up. If it started earlier, the load's own logins would
+                // queue behind it.
                 while produced()? == before && !load.is_finished() {
                     std::thread::sleep(Duration::from_millis(20));
                 }

@@ -1,5 +1,5 @@
-//! From `exec` to the first acknowledged record: the client is there before the node, tries to
-//! connect every millisecond, creates a topic and writes 1 KiB with acks=all.
+//! Measures the time from `exec` to the first acknowledged record. The client tries to connect every millisecond while
+//! the node starts, then creates a topic and writes 1 KiB with acks=all.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -34,7 +34,7 @@ async fn start(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     }
     let middle = median(&mut taken);
     let (best, worst) = (taken[0], taken[times - 1]);
-    // On a busy machine only the best of a few says something about the node.
+    // The short form runs on a busy machine, where only the best of several times is meaningful.
     let judged = size.pick(middle, best);
     let mut outcome = Outcome::default();
     outcome.judge(
@@ -55,7 +55,7 @@ async fn start(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// One start on an empty directory.
+/// Times one start on an empty directory.
 async fn once(setup: &Setup, folder: &Path) -> Result<Duration, Failure> {
     let at = Reserved::new()?;
     let address = at.address.to_string();

@@ -1,4 +1,4 @@
-//! What transactions must reach on three nodes, measured with franz-go (`tests/clients/go/transactions`).
+//! The performance targets of transactions on three nodes, measured with franz-go (`tests/clients/go/transactions`).
 
 mod commit;
 mod plain;
@@ -46,7 +46,7 @@ pub(super) const PARTS: &[Part] = &[
     },
 ];
 
-/// The value for the long, the quick or the short form.
+/// Returns the value for the current form of the run: long, quick or short.
 fn pick<T>(setup: &Setup, size: Size, [long, quick, short]: [T; 3]) -> T {
     size.pick(if setup.quick { quick } else { long }, short)
 }
@@ -58,7 +58,7 @@ async fn start(setup: &Setup, system: System, name: &str) -> Result<Cluster, Fai
     Ok(cluster)
 }
 
-/// The franz-go program with these arguments, against a cluster.
+/// Returns the command that runs the franz-go program with these arguments against a cluster.
 fn load(setup: &Setup, cluster: &Cluster, arguments: &str) -> Result<Command, Failure> {
     let mut load = installed(setup, "go/transactions")?;
     load.args(arguments.split(' ')).arg(cluster.bootstrap());
@@ -79,7 +79,7 @@ fn installed(setup: &Setup, program: &str) -> Result<Command, Failure> {
 struct Producers {
     protocol: u8,
     count: usize,
-    /// Between two transactions of a producer.
+    /// The pause between two transactions of a producer.
     pause_ms: u64,
 }
 
@@ -91,7 +91,7 @@ impl Producers {
     }
 }
 
-/// A committed transaction, with times since 1970.
+/// A committed transaction. Times are measured from the Unix epoch.
 #[derive(Clone, Copy, Debug)]
 struct Committed {
     begun: Duration,

@@ -50,13 +50,13 @@ const PARTITIONS: u8 = 6;
 /// The pause of each producer after a record.
 const WRITE_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The acknowledgements that each phase needs.
+/// The number of acknowledged records that each phase requires.
 const RECORDS_PER_PHASE: usize = 1000;
 
-/// The group members' processes in the history.
+/// The process ids of the group members in the recorded history.
 const MEMBERS: [u32; 2] = [21, 22];
 
-/// Has no members, so its offsets must stay exactly as the old binary stored them.
+/// A group without members, so its offsets must stay exactly as the old binary stored them.
 const IDLE_GROUP: &str = "idle";
 
 fn old_binary(setup: &Setup) -> Result<&Path, Failure> {
@@ -75,7 +75,7 @@ async fn from_preview(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
         finalise::go_back(setup, old, &mut cluster, &clients, &mut outcome).await?;
         finalise::refuse_old_registration(setup, old, &mut cluster, &mut outcome).await?;
         finalise::raise_level(setup, &cluster, &clients, &mut outcome).await?;
-        // Before the drain, which changes replicas.
+        // The topics are checked before the drain, because the drain changes their replicas.
         judge_topics(&cluster, &topics, &mut outcome).await?;
         let spare = finalise::drain(setup, &cluster, &clients, &mut outcome).await?;
         finalise::refuse_old(setup, old, &mut cluster, &clients, &mut outcome).await?;
@@ -87,7 +87,7 @@ async fn from_preview(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Starts all nodes with the old binary, and the load.
+/// Starts all nodes with the old binary, and then starts the load.
 async fn start_old(cluster: &mut Cluster, old: &Path) -> Result<(Clients, Topics), Failure> {
     for id in NODES {
         cluster.nodes.launcher_mut(index(id)).binary(old);
@@ -106,9 +106,10 @@ fn idle_offsets() -> GroupOffsets {
     GroupOffsets::from([((TOPIC.to_owned(), PartitionId::new(1)), Offset::new(7))])
 }
 
-/// Adds the first violation and the place of the logs to a failure.
+/// Adds the first violation and the location of the logs to a failure.
 fn explain(failure: &Failure, cluster: &Cluster, clients: &Clients) -> Failure {
-    // The checker cannot judge a history whose sends are still in flight.
+    // Only the recorder's violations are used, because the checker cannot evaluate a history whose sends are still in
+    // flight.
     let violation = clients.workload.recorder.take().1.into_iter().next();
     let violation = violation.map(|first| format!("; first violation: {first}"));
     let (violation, hint) = (violation.unwrap_or_default(), cluster.log_hint());
@@ -165,7 +166,8 @@ async fn roll(
     let phase = format!("{upgraded} of 3 nodes upgraded");
     clients.check_progress(&phase, outcome).await?;
     if (1..NODES.len()).contains(&upgraded) {
-        // Twice, so that an old node and a new one have to elect each other whichever node was the controller.
+        // The controller is killed twice, so that an old node and a new node have to elect each other, whichever node
+        // was the controller at first.
         for _ in 0..2 {
             kill_controller(setup, cluster, clients, &phase, outcome).await?;
         }
@@ -272,10 +274,10 @@ impl Clients {
     }
 }
 
-/// By topic name, what an upgrade must not change: see [`describe`].
+/// The properties that an upgrade must not change, by topic name: see [`describe`].
 type Topics = BTreeMap<String, String>;
 
-/// Creates a topic with one config, and sets another afterwards: these are different records of the
+/// Creates a topic with one config and sets another afterwards, because the two produce different records in the
 /// metadata log.
 async fn create_configured(cluster: &Cluster, client: &Client, name: &str) -> Result<(), Failure> {
     let topic = NewTopic {
@@ -298,7 +300,8 @@ async fn create_configured(cluster: &Cluster, client: &Client, name: &str) -> Re
     in_time("a changed topic config", visible).await?
 }
 
-/// A topic's id, its replicas and the configs that are set on it. Defaults may change in a release.
+/// Returns a topic's id, its replicas and the configs that are set on it. Defaults are left out, because a release may
+/// change them.
 async fn describe(client: &Client, name: &str) -> Result<String, Failure> {
     let topic = client.topic(name, IfMissing::Fail).await?;
     let replicas: Vec<_> = topic.partitions.values().map(|p| &p.replicas).collect();
@@ -308,7 +311,7 @@ async fn describe(client: &Client, name: &str) -> Result<String, Failure> {
     Ok(format!("id {:?}, replicas {replicas:?}, {own:?}", topic.id))
 }
 
-/// No topic may be gone or differ from its earlier description.
+/// Checks that every topic still exists and matches its earlier description.
 async fn judge_topics(
     cluster: &Cluster,
     topics: &Topics,

@@ -1,6 +1,6 @@
-//! One `fdatasync` per commit window, whatever the number of partitions: what `strace` sees on the
-//! journal is compared with the windows the node counts itself. The same trace bounds the system calls
-//! of a produce request.
+//! Checks that there is one `fdatasync` per group commit, whatever the number of partitions. The journal syncs that
+//! `strace` sees are compared with the group commits that the node counts. The same trace is used to check the number
+//! of system calls per produce request.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -17,17 +17,17 @@ use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size, bench, tools};
 
 const CONNECTIONS: u32 = 8;
-/// Requests under way on each connection.
+/// The number of requests in flight on each connection.
 const PIPELINE: usize = 8;
 const VALUE_BYTES: usize = 200;
 
-/// Socket and file calls of a small request beside its share of a commit, if nothing is batched: the
-/// read, the segment write, the response, and now and then an index entry.
+/// The limit on the socket and file system calls of a small request when nothing is batched, excluding the group
+/// commit. The calls are the read, the segment write, the response, and an occasional index entry.
 const CALLS_PER_REQUEST_MAX: f64 = 3.5;
-/// The write and the sync of the journal.
+/// A group commit makes two system calls: the write and the sync of the journal.
 const CALLS_PER_COMMIT: u64 = 2;
 
-/// What a window that is open while counting begins or ends may make of a difference.
+/// The tolerance for group commits that are in progress when counting begins or ends.
 const ROUNDING: u64 = 2;
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -50,9 +50,9 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 #[derive(Clone, Copy, Debug)]
 struct Counted {
     requests: u64,
-    /// By the node's own account.
+    /// The group commits, as counted by the node's metric.
     windows: u64,
-    /// Seen from outside.
+    /// The journal syncs, as seen by `strace`.
     journal_syncs: u64,
     other_syncs: u64,
     /// System calls on sockets and files.
@@ -92,7 +92,7 @@ async fn count(setup: &Setup, partitions: i32, requests: u64) -> Result<Counted,
     let node = setup.node(&data, &at, &[]).start()?;
     let first = Connection::connect(&node.kafka).await?;
     create_topic(&first, "counted", partitions).await?;
-    // Every partition has its files before counting begins.
+    // A first load creates the files of every partition before counting begins.
     let warm_up = u64::from(CONNECTIONS * partitions.unsigned_abs());
     bench::run(connect(&node.kafka, partitions, warm_up).await?).await?;
     let load = connect(&node.kafka, partitions, requests).await?;
@@ -116,7 +116,7 @@ async fn count(setup: &Setup, partitions: i32, requests: u64) -> Result<Counted,
     })
 }
 
-/// A load of requests with one small record each, over several connections and all partitions.
+/// Prepares a load of requests with one small record each, over several connections and all partitions.
 async fn connect(kafka: &str, partitions: i32, requests: u64) -> Result<Load, Failure> {
     let options = Options {
         idempotent: false,
@@ -130,11 +130,11 @@ async fn connect(kafka: &str, partitions: i32, requests: u64) -> Result<Load, Fa
     bench::connect(kafka, &to, &options).await
 }
 
-/// `strace` on a running process; gone when dropped.
+/// An `strace` process that is attached to a running process. Dropping the value kills `strace`.
 struct Strace(Child);
 
 impl Strace {
-    /// Attaches, and returns once it has.
+    /// Starts `strace`, and returns once it has attached to the process.
     fn attach(pid: u32, trace: &Path) -> Result<Self, Failure> {
         let mut child = Command::new("strace")
             .args([
@@ -156,7 +156,7 @@ impl Strace {
         let strace = Self(child);
         let mut lines = BufReader::new(stderr).lines();
         let said = lines.next().and_then(Result::ok).unwrap_or_default();
-        // It goes on to say what it does; nobody listens, and its pipe must not break.
+        // `strace` keeps writing to stderr. The output is drained and discarded, so that the pipe does not break.
         std::thread::spawn(move || lines.for_each(drop));
         match said.contains("attached") {
             true => Ok(strace),
@@ -164,7 +164,7 @@ impl Strace {
         }
     }
 
-    /// Lets the process go; the trace is complete when this returns.
+    /// Detaches from the process. The trace is complete when this returns.
     fn detach(mut self) -> Result<(), Failure> {
         kill_process(Pid::from_child(&self.0), Signal::INT)
             .map_err(|e| Failure::new(format!("strace: {e}")))?;
@@ -179,8 +179,8 @@ impl Drop for Strace {
     }
 }
 
-/// Syncs of the journal and of other files; a call that was interrupted in the trace counts once.
-/// A file that is being filled with zeros is not yet a part of the journal.
+/// Counts the syncs of the journal and of other files. A call that is split over two lines of the trace counts once. A
+/// file that is being filled with zeros is not yet part of the journal.
 fn syncs(trace: &str) -> (u64, u64) {
     let (mut journal, mut other, mut is_zeroed) = (0, 0, BTreeMap::new());
     for line in trace.lines() {
@@ -198,7 +198,8 @@ fn syncs(trace: &str) -> (u64, u64) {
     (journal, other)
 }
 
-/// Calls on sockets and files. Waiting and waking are left out: their number depends on timing.
+/// Counts the calls on sockets and files. Calls that wait or wake a thread are left out, because their number depends
+/// on timing.
 fn io_calls(trace: &str) -> u64 {
     let is_io = |line: &&str| {
         line.contains('(') && !line.contains("anon_inode:") && !line.contains("resumed>")

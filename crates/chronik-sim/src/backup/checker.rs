@@ -1,9 +1,12 @@
-//! I18, checked against the store as its writes land.
+//! Checks I18 against the store each time a write lands (takes effect).
 //!
-//! A manifest is *in force* from its landing, unless a greater one is there, until a greater one lands. While
-//! the run lasts, nothing is missing that a manifest in force since the horizon names, and a restore of any
-//! time since then finds its objects. At the end, each manifest had the committed records, the newest has
-//! the log's, and nothing else is left. I20: no replica of a tiered partition starts beyond its greatest manifest.
+//! A manifest is *in force* while it has the highest version of all manifests that have landed for its partition.
+//!
+//! - During the run, every object exists that is named by a manifest in force since the horizon (the start of the
+//!   restore window), and a restore to any time since the horizon finds its objects.
+//! - At the end, each manifest must match the committed records, the newest must match the log, and no other object may
+//!   be left.
+//! - I20: no replica of a tiered partition starts beyond the end of its newest manifest.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::pin::pin;
@@ -27,10 +30,11 @@ use crate::recorder::Recorder;
 use crate::watch::Watch;
 
 const RESTORE_INTERVAL: Duration = Duration::from_millis(300);
-/// The version in force at the horizon, and those that it or a restore needs besides.
+/// How many versions from before the horizon a folder may keep: the version in force at the horizon, and the others
+/// that this version or a restore needs.
 const BEFORE_HORIZON_MAX: usize = 3;
 
-/// The checker's view of the store never waits.
+/// Returns the result of a future without waiting. The futures of the checker's view of the store are always ready.
 fn at_once<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,
@@ -38,13 +42,13 @@ fn at_once<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-/// A manifest that has landed.
+/// A manifest that has been written to the store.
 struct Landed {
     manifest: Manifest,
-    /// With those of its pages.
+    /// The manifest's chunks, including those that its pages list.
     chunks: Vec<Entry>,
     was_in_force: bool,
-    /// The suffixes of all objects that a restore of it reads.
+    /// The suffixes of all objects that a restore of this manifest reads.
     reach: BTreeSet<u64>,
 }
 
@@ -52,9 +56,10 @@ struct Landed {
 struct Partition {
     committed: Committed,
     manifests: BTreeMap<Version, Landed>,
-    /// The suffixes of its objects in the store.
+    /// The suffixes of the partition's objects in the store.
     stored: BTreeSet<u64>,
-    /// The greatest start of a replica that could not evict: the records below it were deleted there.
+    /// The highest log start offset of a replica that was not allowed to evict. The records below it were deleted
+    /// rather than evicted.
     deleted: Offset,
 }
 
@@ -62,15 +67,15 @@ pub(crate) struct Checker {
     store: SimStore,
     recorder: Recorder,
     rng: Rng,
-    /// Without and with the deleted objects; `None` until the cluster's id is known.
+    /// Two views of the backup: one without and one with the deleted objects. `None` until the cluster id is known.
     archives: Option<(Archive, Archive)>,
-    /// The latest of any mark, also of one that the store has refused.
+    /// The latest time in any horizon mark, including marks whose write failed.
     horizon: Timestamp,
-    /// The earliest time of deletion that any catalog has, also a refused one.
+    /// Each topic's earliest deletion time in any catalog, including catalogs whose write failed.
     deleted: BTreeMap<TopicId, Timestamp>,
     partitions: BTreeMap<PartitionKey, Partition>,
     next_restore: Duration,
-    /// One fault would otherwise be reported in every step.
+    /// Whether a violation was reported. Without this flag, the same violation would be reported in every step.
     has_failed: bool,
 }
 
@@ -97,7 +102,7 @@ impl Checker {
         }
     }
 
-    /// After each step.
+    /// Checks the replicas and the store. The simulation calls this after each step.
     pub(crate) fn look(&mut self, machines: &[Machine], now: Duration) {
         let nodes = machines.iter().filter_map(Machine::inspector);
         for replica in nodes.flat_map(|node| node.replicas()) {
@@ -224,7 +229,7 @@ impl Checker {
         backup.offsets(covered).await.map(drop)
     }
 
-    /// The greatest manifest of a partition.
+    /// Returns the partition's manifest with the highest version.
     pub(crate) fn newest(&self, partition_key: PartitionKey) -> Option<&Manifest> {
         let (_, newest) = self
             .partitions
@@ -234,7 +239,8 @@ impl Checker {
         Some(&newest.manifest)
     }
 
-    /// The version of a partition's greatest manifest, and the number of its objects that no manifest names.
+    /// Returns the version of a partition's newest manifest, and the number of the partition's objects that no manifest
+    /// names.
     pub(crate) fn unpublished(&self, partition_key: PartitionKey) -> Option<(Version, usize)> {
         let partition = self.partitions.get(&partition_key)?;
         let (newest, _) = partition.manifests.last_key_value()?;
@@ -251,7 +257,7 @@ impl Checker {
         ))
     }
 
-    /// The first thing that a quiet cluster has yet to upload or to delete.
+    /// Describes the first upload or deletion that an idle cluster still has to do. Returns `None` if there is none.
     pub(crate) fn unfinished(
         &self,
         image: &MetadataImage,
@@ -303,7 +309,8 @@ impl Checker {
         Some(format!("{folder} has {count} expired versions"))
     }
 
-    /// Reads every manifest that was ever in force, once [`Self::unfinished`] has nothing.
+    /// Checks the contents of every manifest that was ever in force. The caller waits until [`Self::unfinished`]
+    /// returns `None`.
     pub(crate) fn finish(&mut self, watch: &Watch, leaders: &BTreeMap<PartitionKey, Replica>) {
         let Some((_, all)) = self.archives.clone() else {
             return self.report(Err("the store is empty".to_owned()));
@@ -323,7 +330,8 @@ impl Checker {
         }
     }
 
-    /// Whether the newest manifest or one of its generations reaches the end of this chunk in its epoch.
+    /// Whether the newest manifest, or one of its earlier generations, has an entry with the same last leader epoch as
+    /// `last` that ends at or after `last`.
     pub(crate) fn has_history_of(&self, partition_key: PartitionKey, last: &Entry) -> bool {
         let Some((partition, newest)) = self
             .partitions
@@ -345,7 +353,8 @@ impl Checker {
 }
 
 impl Partition {
-    /// After a loss of records, a replica of the earlier history may have evicted more.
+    /// Returns a violation if the replica has evicted records that the newest manifest lacks. A manifest with earlier
+    /// generations is exempt, because after a loss of records a replica with the earlier history may have evicted more.
     fn lacks_evicted(&mut self, replica: &Replica) -> Option<String> {
         let start = replica.log.offsets().log_start;
         if !replica.may_evict {
@@ -385,7 +394,8 @@ impl Partition {
         Ok(())
     }
 
-    /// After an object was deleted, or else a manifest has landed.
+    /// Checks that the manifests in force still have all their objects. `deleted` is the object that was just deleted,
+    /// or `None` if a manifest has just landed.
     fn check_reach(&self, horizon: Timestamp, deleted: Option<u64>) -> Result<(), String> {
         for (version, landed) in self.manifests.iter().rev() {
             let missing = match deleted {
@@ -433,7 +443,8 @@ impl Partition {
             let rows = parts.clone().flat_map(|(chunk, entry)| {
                 (chunk.rows.iter()).filter(|row| row.offset < entry.end.get())
             });
-            // As a restore ends the transactions that are open at the manifest's end: by the chunk of a record.
+            // A transaction that is open at the manifest's end gets the outcome that a restore gives it: the one
+            // recorded in the chunk of the producer's last record.
             let is_aborted = |producer| {
                 let last = parts.clone().rev().find_map(|(chunk, entry)| {
                     let mut rows = chunk.rows.iter().filter(|row| row.offset < entry.end.get());

@@ -1,4 +1,4 @@
-//! The records that leaders have committed, and what a manifest must have of them.
+//! The records that leaders have committed, and the comparison of a manifest's contents with them.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use chronik_types::{LeaderEpoch, Offset};
 pub(super) struct Row {
     pub(super) offset: i64,
     pub(super) epoch: i32,
-    /// Of a transaction.
+    /// The producer id, if the row belongs to a transaction.
     pub(super) producer: Option<i64>,
     is_marker: bool,
     key: Option<Bytes>,
@@ -22,13 +22,13 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// The last byte of a marker's key is its type.
+    /// Whether this marker is an abort. The last byte of a marker's key is its type.
     fn aborts(&self) -> bool {
         self.key.as_ref().and_then(|key| key.last()) == Some(&0)
     }
 }
 
-/// Stops at the first damaged batch. Also returns the offset after the last whole one.
+/// Decodes the batches up to the first damaged one. Also returns the offset after the last intact batch.
 pub(super) fn rows(batches: &Bytes) -> (Vec<Row>, Option<Offset>) {
     let (mut rows, mut end) = (Vec::new(), None);
     for (at, header) in BatchIter::new(batches).map_while(Result::ok) {
@@ -51,12 +51,14 @@ pub(super) fn rows(batches: &Bytes) -> (Vec<Row>, Option<Offset>) {
     (rows, end)
 }
 
-/// The records of a replica from `from` up to `upto`, as far as it can be read, and where they end.
+/// Reads a replica's records from `from` up to `upto`, as far as they are readable. Also returns the offset at which
+/// reading stopped.
 pub(super) fn read(log: &PartitionLog, from: Offset, upto: Offset) -> (Vec<Row>, Offset) {
     let (mut all, mut from) = (Vec::new(), from.max(log.offsets().log_start));
     while from < upto
         && let Ok(read) = log.read(from, 1 << 20, upto, true)
-        // No CRC covers a batch's leader epoch. A flipped one would be remembered beyond its repair.
+        // No CRC covers a batch's leader epoch. Without this check, the checker would keep a corrupted epoch even after
+        // the replica is repaired.
         && log.looks_intact(from, &read)
         && let (rows, Some(end)) = rows(&read.batches)
     {
@@ -66,7 +68,8 @@ pub(super) fn read(log: &PartitionLog, from: Offset, upto: Offset) -> (Vec<Row>,
     (all, from)
 }
 
-/// What a `read_committed` consumer gets. `is_aborted` decides for a producer without a later marker.
+/// Returns the rows that a `read_committed` consumer gets. `is_aborted` decides the outcome for a producer without a
+/// later marker.
 pub(super) fn visible<'a>(
     rows: impl DoubleEndedIterator<Item = &'a Row>,
     is_aborted: impl Fn(i64) -> bool,
@@ -88,7 +91,8 @@ pub(super) fn visible<'a>(
     kept
 }
 
-/// The offsets and epochs that count within a manifest's range: all, or those of each key's last value.
+/// Returns the offsets and epochs to compare within a manifest's range: those of all records or, for a compacted topic,
+/// those of each key's last value.
 pub(super) fn state(visible: &[&Row], manifest: &Manifest, is_compacted: bool) -> Vec<(i64, i32)> {
     let range = manifest.log_start.get()..manifest.end().get();
     let rows = visible
@@ -108,7 +112,7 @@ pub(super) fn state(visible: &[&Row], manifest: &Manifest, is_compacted: bool) -
     values
 }
 
-/// The first difference between two results of [`state`].
+/// Fails with the first difference between two results of [`state`].
 pub(super) fn difference(stored: &[(i64, i32)], log: &[(i64, i32)]) -> Result<(), String> {
     let at = stored.iter().zip(log).take_while(|(a, b)| a == b).count();
     match (stored.get(at), log.get(at)) {
@@ -127,7 +131,7 @@ pub(super) struct Chunk {
 }
 
 impl Chunk {
-    /// By its footer.
+    /// Whether the chunk's footer lists the row's transaction as aborted.
     pub(super) fn is_aborted(&self, row: &Row) -> bool {
         self.aborted.iter().any(|it| {
             Some(it.producer_id.get()) == row.producer
@@ -139,9 +143,9 @@ impl Chunk {
 /// Everything that any leader of a partition has committed.
 #[derive(Default)]
 pub(super) struct Committed {
-    /// By offset and epoch: after an unclean election an offset has several.
+    /// The rows by offset and epoch, because after an unclean election an offset can have several rows.
     rows: BTreeMap<(i64, i32), Row>,
-    /// How far the leader of each epoch was read.
+    /// The offset up to which the checker has read the leader of each epoch.
     cursors: BTreeMap<LeaderEpoch, Offset>,
     pub(super) was_compacted: bool,
 }
@@ -161,12 +165,14 @@ impl Committed {
         }
     }
 
-    /// Of a partition that has lost no records.
+    /// Returns the rows that a `read_committed` consumer gets. The result is valid only if the partition has lost no
+    /// records.
     pub(super) fn visible(&self) -> Vec<&Row> {
         visible(self.rows.values(), |_| true)
     }
 
-    /// Each record must be committed, and in the footer's aborted transactions if it is not in `visible`.
+    /// Checks that each record of the chunk was committed, and that the footer lists it as aborted exactly if it is not
+    /// in `visible`.
     pub(super) fn check(&self, chunk: &Chunk, visible: Option<&[&Row]>) -> Result<(), String> {
         for row in &chunk.rows {
             let offset = row.offset;
@@ -194,7 +200,7 @@ mod tests {
 
     use super::*;
 
-    /// Found by seed 9257025 of the `backup` scenario.
+    /// Regression test for seed 9257025 of the `backup` scenario.
     #[tokio::test(start_paused = true)]
     async fn a_record_is_not_remembered_with_a_flipped_leader_epoch() {
         let disk = SimDisk::new();
@@ -217,7 +223,7 @@ mod tests {
             .create(key, Durability::QuorumFsync, LogConfig::default())
             .unwrap();
         let mut batch = BatchBuilder::new(Codec::None);
-        // Too large for the tail cache, so that it is read from the file.
+        // The record is too large for the tail cache, so that it is read from the file.
         batch.push(0, None, Some(&vec![7; 2 << 20]), &[]).unwrap();
         let append = AppendAsLeader {
             now: env.clock.wall(),

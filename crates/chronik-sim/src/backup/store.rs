@@ -1,7 +1,8 @@
-//! An object store whose requests are slow, hang, fail, lose their response or land late, and that is full at times.
+//! A simulated object store. Its requests can be slow, hang, fail, lose their response or land (take effect) late, and
+//! the store is sometimes full.
 //!
-//! Each machine has periods of its own. A write is on its way once it is requested, so it also lands after its
-//! process has died. Reads and listings show what has landed.
+//! Each machine has its own good and bad periods. A write is in flight once it is requested, so it can land even after
+//! its process has died. Reads and listings show only the writes that have landed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,10 +21,10 @@ use tokio::time::sleep;
 use crate::recorder::Recorder;
 use crate::trouble::{coin, millis, pick};
 
-/// Stands for the machine of the clients.
+/// The machine index that represents the clients.
 const CLIENTS: usize = usize::MAX;
 const LATE_MS_MAX: u64 = 6_000;
-/// A request that hangs fails after a time between these, as by the timeout of a store's client.
+/// A request that hangs fails after a time in this range, as if the store's client had timed out.
 const HANG_MS: (u64, u64) = (4_000, 12_000);
 
 /// How the store treats a machine's requests for a while.
@@ -34,38 +35,39 @@ pub(crate) enum Period {
     /// Some requests hang, fail, lose their response or land late.
     Flaky,
     Down,
-    /// It refuses new objects.
+    /// The store refuses new objects.
     Full,
 }
 
-/// What becomes of one request.
+/// The outcome and timing of one request.
 struct Fate {
-    /// When it takes effect, if ever.
+    /// The delay until the request takes effect, or `None` if it never does.
     lands: Option<Duration>,
     responds: Duration,
     succeeds: bool,
 }
 
-/// A key with its new object; `None` deletes it.
+/// A key and its new object. `None` deletes the key.
 pub(super) type Write = (String, Option<Bytes>);
 
 #[derive(Debug, Default)]
 struct State {
     live: BTreeMap<String, Bytes>,
-    /// Also the deleted objects.
+    /// All objects that were ever stored, including deleted ones.
     ever: BTreeMap<String, Bytes>,
     requested: BTreeSet<String>,
-    /// By the time of their landing, and their number.
+    /// The writes in flight, by landing time and sequence number.
     on_the_way: BTreeMap<(Duration, u64), Write>,
     writes: u64,
-    /// Not yet given to the checker.
+    /// The writes that have landed and that the checker has not yet taken.
     landed: Vec<Write>,
-    /// The marks and catalogs that may never land, not yet given to the checker. A node deletes by them too.
+    /// The keys of horizon marks and catalogs whose write failed and may never land, until the checker takes them. The
+    /// checker needs them because a node also deletes objects based on them.
     unconfirmed: Vec<String>,
-    /// Each with its end.
+    /// Each machine's current period, and the time at which the period ends.
     periods: BTreeMap<usize, (Period, Duration)>,
     is_healed: bool,
-    /// The periods that a scenario has set, which count even while the store is healed.
+    /// The periods that a scenario has set. They apply even while `is_healed` turns the random faults off.
     scripted: BTreeMap<usize, Period>,
 }
 
@@ -85,7 +87,7 @@ impl State {
     }
 }
 
-/// Cheap to clone.
+/// A handle to the simulated store. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct SimStore {
     state: Arc<Mutex<State>>,
@@ -93,15 +95,16 @@ pub(crate) struct SimStore {
     recorder: Recorder,
     interval: Duration,
     pub(super) window: Duration,
-    /// As the value of its setting.
+    /// The restore window, formatted as the value of its setting.
     pub(crate) window_ms: &'static str,
     sizes: (u64, usize),
-    /// What each direction of a request takes at least.
+    /// The minimum one-way latency of a request.
     distance: Duration,
 }
 
 impl SimStore {
-    /// The nodes' settings are so small that chunks fill, merge and move to pages within seconds.
+    /// Creates a store with random settings. The nodes' settings are so small that chunks fill, merge and move to pages
+    /// within seconds.
     pub(crate) fn draw(seed: u64, recorder: &Recorder) -> Self {
         let rng = Rng::seeded(seed ^ 0x0057_04e5);
         let choose = |values: &[u64]| pick(&rng, values).unwrap_or_default();
@@ -111,7 +114,7 @@ impl SimStore {
             choose(&[4 << 10, 64 << 10]),
             pick(&rng, &[4, 8]).unwrap_or(4),
         );
-        // A store nearby has other races.
+        // Some seeds have no minimum latency, because a nearby store exposes different races.
         let distance = choose(&[25, 25, 25, 0]);
         recorder.note(format_args!(
             "settings: backup every {interval} ms, window {window} ms, sizes {sizes:?}, {distance} ms away"
@@ -151,7 +154,7 @@ impl SimStore {
         store
     }
 
-    /// As a restore reaches it.
+    /// Returns the store as a restore client accesses it.
     pub(crate) fn for_clients(&self) -> Store {
         Self::open(Remote {
             store: self.clone(),
@@ -160,17 +163,17 @@ impl SimStore {
         })
     }
 
-    /// Responds at once.
+    /// Returns a read-only view for the checker, without delays or faults.
     pub(super) fn view(&self, has_deleted: bool) -> Store {
         Self::open(View(self.clone(), has_deleted))
     }
 
-    /// No request fails while it is healed.
+    /// Turns the random faults off (`true`) or on (`false`).
     pub(crate) fn set_healed(&self, is_healed: bool) {
         self.lock().is_healed = is_healed;
     }
 
-    /// Sets a machine's period until the next call; `None` leaves it to chance again.
+    /// Sets a machine's period until the next call. `None` makes the period random again.
     pub(crate) fn script(&self, machine: usize, period: Option<Period>) {
         (self.recorder).note(format_args!(
             "the store is to be {period:?} for machine {machine}"
@@ -186,7 +189,7 @@ impl SimStore {
         self.lock().live.keys().cloned().collect()
     }
 
-    /// Lands what is due. Returns all that has landed since the last call.
+    /// Applies the writes that are due. Returns all writes that have landed since the last call.
     pub(super) fn settle(&self, now: Duration) -> Vec<Write> {
         let mut state = self.lock();
         while let Some(id) = state
@@ -259,7 +262,7 @@ impl SimStore {
             && let Some(rest) = key.strip_prefix(&prefix)
         {
             let name = rest.split('/').next().unwrap_or(rest);
-            // The first character after `/`.
+            // The search continues after this name. `0` is the character after `/`, so a folder's contents are skipped.
             from = if name == rest {
                 format!("{key}\0")
             } else {
@@ -285,7 +288,8 @@ fn failure() -> io::Error {
 impl Remote {
     fn fate(&self, now: Duration, is_put: bool) -> Fate {
         let (period, rng) = (self.store.period(self.machine, now), &self.store.rng);
-        // The window is so short that a restore from afar would hardly ever end while the nodes sweep.
+        // The clients get no minimum latency during the faults. The restore window is so short that a slow restore
+        // would hardly ever finish before the nodes delete its objects.
         let is_near = self.machine == CLIENTS && !self.store.lock().is_healed;
         let distance = self.store.distance * u32::from(!is_near);
         let leg = || distance + millis(rng, 0, if period == Period::Slow { 400 } else { 3 });
@@ -393,7 +397,7 @@ impl ObjectStore for Remote {
     }
 }
 
-/// For the checker. With the flag, it also reads deleted objects.
+/// The checker's view of the store. If the flag is set, the view also reads deleted objects.
 #[derive(Debug)]
 struct View(SimStore, bool);
 

@@ -1,8 +1,8 @@
 //! `sim`: runs seeds of the simulation.
 //!
-//! Seeds, and the searches for variants, run in parallel and are printed in their order. Standard output holds what the
-//! seeds determine and nothing else; progress and durations go to standard error. Ends with 0 if all is well, 1 after a violation,
-//! 2 after a usage error. `sim variants` ends with 1 if a broken variant is not found.
+//! Seeds, and the searches for variants, run in parallel and are printed in order. Standard output holds only
+//! deterministic results; progress and durations go to standard error. The exit code is 0 on success, 1 after a
+//! violation, and 2 after a usage error. `sim variants` exits with 1 if a broken variant is not found.
 
 use std::ops::RangeInclusive;
 use std::os::unix::process::ExitStatusExt;
@@ -115,8 +115,9 @@ fn probe(args: impl Iterator<Item = String>) -> Result<ExitCode, String> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A broken node can abort the process (see the library's `panics` module). That seed then shows nothing, like one
-/// that panics without naming an invariant, and the search goes on.
+/// Probes a seed in a child process, because a broken node can abort the process (see the library's `panics` module). A
+/// seed that aborts does not count as a finding, like a seed that panics without naming an invariant, and the search
+/// continues.
 fn probe_in_child(case: &Case, seed: u64) -> Result<Option<String>, String> {
     let output = std::env::current_exe().and_then(|program| {
         Command::new(program)

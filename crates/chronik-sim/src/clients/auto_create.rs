@@ -1,8 +1,8 @@
-//! Topics that nobody creates: clients ask all nodes for the same one at the same moment, as producers
-//! do before their first record, and write to it at once.
+//! Clients of auto-created topics. They request the same missing topic from all nodes at the same moment, as producers
+//! do before their first record, and write to it immediately.
 //!
-//! None of these topics is ever deleted, so what one node tells of it holds for all nodes from then on.
-//! Absent: many of them, since each stays with its replicas.
+//! These topics are never deleted, so once one node has reported a topic, all nodes must report the same id and
+//! partition count. Absent: large numbers of such topics, because their replicas remain for the whole run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,26 +20,26 @@ use tokio::time::sleep;
 
 use super::{Clients, content, value_of};
 
-/// How many there are at most in a run.
+/// The maximum number of auto-created topics in a run.
 const TOPICS: u64 = 6;
-/// Of Metadata, with the ids of topics.
+/// A version of Metadata that includes topic ids.
 const VERSION: i16 = 12;
 
-/// What a node tells of a topic.
+/// A topic's metadata as one node reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Told {
     id: TopicId,
     partitions: usize,
 }
 
-/// A topic as the first that was asked told of it, and what was acknowledged there.
+/// A topic's metadata as it was first reported, and the values that were acknowledged in the topic.
 #[derive(Debug)]
 struct MadeTopic {
     told: Told,
     written: BTreeSet<Value>,
 }
 
-/// The topics by their names.
+/// The auto-created topics, by name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Made(Arc<Mutex<BTreeMap<String, MadeTopic>>>);
 
@@ -50,7 +50,7 @@ impl Made {
 }
 
 impl Clients {
-    /// One topic after the other, until all are there or it is told to stop.
+    /// Auto-creates one topic after the other, until all exist or the scenario stops the clients.
     pub(crate) async fn ask_for_missing_topics(self) -> turmoil::Result {
         let rng = self.rng(71);
         for number in 0..TOPICS {
@@ -69,7 +69,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Asks one node for the topic and writes a record to it, until that has worked.
+    /// Requests the topic from one node and writes a record to the topic, and retries until both succeed.
     async fn write_first(self, process: u32, at: usize, name: String) {
         let mut tries = 0;
         while !self.is_stopping() && self.roster.contains(at) {
@@ -109,7 +109,7 @@ impl Clients {
         Ok(())
     }
 
-    /// What one node tells of a topic; `None` if it knows of none.
+    /// Returns a topic's metadata from one node, or `None` if the node does not know the topic.
     async fn ask_for(
         &self,
         address: &str,
@@ -118,7 +118,7 @@ impl Clients {
     ) -> Result<Option<Told>, ClientError> {
         let options = ConnectionOptions {
             connect_timeout: Duration::from_millis(500),
-            // A node gives the controller 5 s.
+            // A node waits up to 5 s for the controller to create the topic.
             request_timeout: Duration::from_secs(6),
             ..ConnectionOptions::default()
         };
@@ -155,13 +155,14 @@ impl Clients {
         }
     }
 
-    /// After all faults: every node tells the same of each topic, and what was written is there.
+    /// Checks after all faults that every node reports the same metadata for each topic, and that the acknowledged
+    /// records exist.
     pub(super) async fn look_for_made_topics(&self, client: &Client) {
         let names: Vec<String> = self.made.lock().keys().cloned().collect();
         if names.is_empty() {
             return;
         }
-        // So long after the last change all nodes tell the same.
+        // One second after the last change, all nodes must report the same metadata.
         sleep(Duration::from_secs(1)).await;
         for name in &names {
             for at in self.roster.machines() {

@@ -1,5 +1,5 @@
-//! The clients that the `backup` scenario adds: one restores the writers' topic under another name, again and
-//! again, and others write to the topics that will lose records or their leader.
+//! The clients that the `backup` scenario adds. One repeatedly restores the writers' topic under another name. The
+//! others write to the topics that will lose records or their leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use crate::backup::SimStore;
 use crate::machine::wall_millis;
 use crate::trouble::{coin, millis};
 
-/// Has one partition with two replicas.
+/// The topic that loses records. It has one partition with two replicas.
 pub(crate) const LOSSY: &str = "lossy";
-/// Has one tiered partition, whose leader is cut off from the other nodes.
+/// A topic with one tiered partition, whose leader is cut off from the other nodes.
 pub(crate) const DEPOSED: &str = "deposed";
 const RESTORED: &str = "restored";
 /// How often an interrupted restore is run again.
 const ATTEMPTS: usize = 4;
 
-/// Cheap to clone.
+/// A handle to the backup clients' shared state. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct BackupClients {
     clients: Clients,
@@ -55,7 +55,8 @@ impl BackupClients {
         }
     }
 
-    /// Until the other clients stop. Each restored partition must be a prefix of the original.
+    /// Restores the topic repeatedly until the other clients stop. Each restored partition must be a prefix of the
+    /// original.
     pub(crate) async fn restore_repeatedly(self) -> turmoil::Result {
         let (rng, clients) = (self.clients.rng(91), &self.clients);
         let stopping = || async {
@@ -70,7 +71,7 @@ impl BackupClients {
                 let at = coin(&rng).then(|| Timestamp::from_millis(wall_millis() - back));
                 let began = wall_millis();
                 let _ = Box::pin(self.restore_and_compare(at, false)).await;
-                // A restore fills slow links, and the other topics' followers need time to rejoin their ISRs.
+                // A restore saturates slow links, so the other topics' followers need a pause to rejoin their ISRs.
                 if clients.settings.link_bytes_per_second.is_some() {
                     sleep(Duration::from_millis(wall_millis().abs_diff(began) * 3)).await;
                 }
@@ -85,7 +86,8 @@ impl BackupClients {
         Ok(())
     }
 
-    /// After all faults, once the backup has caught up.
+    /// Restores the topic and checks that no record is missing. This runs after all faults, once the backup has caught
+    /// up.
     pub(crate) async fn restore_whole(self) -> turmoil::Result {
         self.delete_restored().await;
         if let Err(error) = Box::pin(self.restore_and_compare(None, true)).await {
@@ -133,7 +135,8 @@ impl BackupClients {
                     .map_err(|it| it.to_string())
             };
             let (restored, original) = (read(RESTORED).await?, read(TOPIC).await?);
-            // A new leader of the original may not have caught up with what was committed.
+            // Only the common prefix is compared, because a new leader of the original topic may not yet expose all
+            // committed records.
             let is_prefix = (restored.iter().zip(&original))
                 .all(|(a, b)| (a.offset, &a.value) == (b.offset, &b.value));
             if !is_prefix || (is_whole && restored.len() != original.len()) {
@@ -195,7 +198,7 @@ impl BackupClients {
         self.write_steadily(LOSSY, 0).await
     }
 
-    /// The same for the topic [`DEPOSED`], with records that soon fill several chunks.
+    /// Like [`Self::write_lossy`], for the topic [`DEPOSED`], with records that soon fill several chunks.
     pub(crate) async fn write_deposed(self) -> turmoil::Result {
         self.clients.make_topic(DEPOSED, 1, &tiering::EAGER).await;
         self.write_steadily(DEPOSED, 2 << 10).await

@@ -1,6 +1,6 @@
 //! A topic that is compacted, then tiered, then compacted again, for as long as the `backup` scenario runs.
 //!
-//! I20: once a read has had neither a value nor its tombstone, no later read has the value.
+//! I20: once a read has returned neither a value nor its tombstone, no later read may return the value.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -48,7 +48,8 @@ struct Model {
 }
 
 impl Clients {
-    /// Returns once the topic has these settings. It or the feature level may still be missing.
+    /// Sets a topic's configs, and retries until that succeeds, because the topic or the feature level may still be
+    /// missing.
     pub(super) async fn alter(&self, topic: &str, configs: &[(&str, &str)]) {
         let set = |(name, value): &(&str, &str)| ConfigChange::Set((*name).into(), (*value).into());
         let changes: Vec<_> = configs.iter().map(set).collect();
@@ -63,7 +64,7 @@ impl Clients {
         }
     }
 
-    /// Never returns.
+    /// Switches the topic between compacted and tiered in an endless loop.
     pub(super) async fn convert_repeatedly(&self) {
         let (rng, mut model) = (self.rng(98), Model::default());
         self.make_topic(CONVERTED, 1, &COMPACTED[..1]).await;
@@ -106,7 +107,7 @@ impl Clients {
         }
     }
 
-    /// Writes a key that stays and one to erase later, and erases an earlier one.
+    /// Writes one permanent key and one key to erase later, and writes the tombstone for an earlier key.
     async fn erase_one(&self, rng: &Rng, model: &mut Model) -> Result<(), ClientError> {
         let options = ProducerOptions {
             idempotent: false,
@@ -153,7 +154,7 @@ impl Clients {
             ));
             model.gone.clear();
         }
-        // Records below the start may return with a new leader.
+        // Values below the log start offset do not count as gone, because they may reappear with a new leader.
         let listed = client
             .list_offsets(CONVERTED, &[(PARTITION, OffsetSpec::Earliest)])
             .await?;

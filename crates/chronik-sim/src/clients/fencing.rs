@@ -21,7 +21,7 @@ impl Clients {
     /// Sends each leader an older and a future epoch.
     pub(super) async fn check_epoch_fencing(&self) {
         for address in &self.addresses {
-            // The machine of a removed node is off.
+            // An error is only logged, because the machine of a removed node is off.
             if let Err(error) = self.check_epoch_fencing_at(address).await {
                 let text = format!("cannot check the epoch fencing of {address}: {error}");
                 self.recorder.note(text);
@@ -53,7 +53,7 @@ impl Clients {
     }
 }
 
-/// The leader epoch of the log end offset, unless the node refuses the request.
+/// Returns the leader epoch of the log end offset, or `None` if the node refuses the request.
 async fn served_in(
     connection: &Connection,
     partition: PartitionId,

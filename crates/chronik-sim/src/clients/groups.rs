@@ -32,7 +32,7 @@ use self::protocol::{Protocol, describe_topic, start_offsets};
 use self::wire::{Failed, GroupWire, refused};
 use super::{Clients, PARTITIONS, TOPIC};
 
-/// The values are repeated in [`GroupClients::NODE_SETTINGS`].
+/// These values must match [`GroupClients::NODE_SETTINGS`].
 const SESSION: Duration = Duration::from_millis(800);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
 const DELIVERY_COUNT_LIMIT: i16 = 4;
@@ -41,7 +41,7 @@ const SETTLING_MAX: Duration = Duration::from_secs(10);
 const TOPIC_RESOURCE: i8 = 2;
 const GROUP_RESOURCE: i8 = 32;
 
-/// What the clients have observed, and what the scenario has told them.
+/// The clients' observations, and the flags that the scenario sets for the clients.
 #[derive(Debug, Default)]
 pub(crate) struct Observed {
     /// While set, members of the share group acquire nothing, so that a backlog builds up.
@@ -56,7 +56,7 @@ pub(crate) struct Observed {
     is_checked: bool,
 }
 
-/// Cheap to clone.
+/// A handle to the group clients' shared state. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupClients {
     clients: Clients,
@@ -174,14 +174,16 @@ impl GroupClients {
         Ok(())
     }
 
-    /// Starts at a random node, so that a node with outdated metadata misleads only some attempts.
+    /// Connects to the group's coordinator. The lookup starts at a random node, so that a node with outdated metadata
+    /// misleads only some attempts.
     async fn find_coordinator(&self, protocol: Protocol, rng: &Rng) -> Result<GroupWire, Failed> {
         let mut addresses = self.clients.addresses.clone();
         addresses.sort_by_cached_key(|_| rng.next_u64());
         GroupWire::connect(&addresses[..1], protocol.group()).await
     }
 
-    /// The group must become stable, and again after one more member has joined. Returns that member.
+    /// Checks that the group becomes stable, and becomes stable again after one more member has joined. Returns that
+    /// member's task.
     async fn check_stability(self, protocol: Protocol, process: u32) -> JoinSet<()> {
         while !self.clients.is_stopping() {
             sleep(HEARTBEAT_INTERVAL).await;

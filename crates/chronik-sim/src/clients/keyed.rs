@@ -1,8 +1,7 @@
-//! Versions of a few keys in a compacted topic, and tombstones among them.
+//! A client that writes new versions and tombstones of a few keys to a compacted topic.
 //!
-//! Compaction takes all but the last record of a key. Which one that is at least, the acknowledgements
-//! say: they are remembered here for whoever looks at the replicas in the end.
-//! Absent: anybody who reads the topic.
+//! Compaction removes all but the last record of a key. That record must be the last acknowledged one or a later one,
+//! so this module keeps the acknowledgements for the final check of the replicas. Absent: a consumer of the topic.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,13 +18,14 @@ use super::{Clients, content};
 /// The topic. It has one partition.
 pub(crate) const KEYED: &str = "keyed";
 const KEYS: u64 = 10;
-/// Content beyond a version's number, so that segments fill and there is something to compact.
+/// The size of the filler after a version's number. It is large, so that segments fill and there is something to
+/// compact.
 const FILLER: u64 = 12 << 10;
-/// The filler makes about 330 kB/s. On a slower link than this it shrinks in proportion, because a
-/// follower catches up only if its link is well above the inflow of all topics.
+/// The filler produces about 330 kB/s. On a link that is slower than this rate, the filler shrinks in proportion,
+/// because a follower catches up only if its link is much faster than the inflow of all topics.
 const LINK_BYTES_PER_SECOND: u64 = 2_000_000;
 
-/// A record of a key; without a version it is a tombstone.
+/// A record of a key. A record without a version is a tombstone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct KeyedRecord {
     pub(crate) offset: Offset,
@@ -35,7 +35,7 @@ pub(crate) struct KeyedRecord {
 /// The last record of each key.
 pub(crate) type LastRecords = BTreeMap<Bytes, KeyedRecord>;
 
-/// What was acknowledged.
+/// The last acknowledged record of each key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keys(Arc<Mutex<LastRecords>>);
 
@@ -44,7 +44,7 @@ impl Keys {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The last record of each key that was acknowledged.
+    /// Returns a snapshot of the last acknowledged record of each key.
     pub(crate) fn acknowledged(&self) -> LastRecords {
         self.lock().clone()
     }
@@ -59,7 +59,7 @@ impl Keys {
 }
 
 impl Clients {
-    /// Makes the topic, and writes to it until it is told to stop.
+    /// Creates the topic, and writes to it until the scenario stops the clients.
     pub(crate) async fn write_keys(self) -> turmoil::Result {
         let configs = [
             ("cleanup.policy", "compact"),
@@ -100,7 +100,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Writes records at once, and waits for what becomes of them.
+    /// Sends the records together, and waits for their results.
     async fn write_versions(&self, producer: &Producer, versions: Vec<(Bytes, Option<Value>)>) {
         let link = self.settings.link_bytes_per_second.unwrap_or(u64::MAX);
         let filler = FILLER * link.min(LINK_BYTES_PER_SECOND) / LINK_BYTES_PER_SECOND;
@@ -124,7 +124,7 @@ impl Clients {
                     offset: Some(offset),
                     ..
                 }) => self.keys.learn(key, KeyedRecord { offset, version }),
-                // It was sent twice, and the leader has forgotten where it is.
+                // The record was a duplicate from a retry, and the leader no longer knows its offset.
                 Ok(_) => {}
                 Err(error) => self.recorder.note(format_args!("{KEYED}: {error}")),
             }

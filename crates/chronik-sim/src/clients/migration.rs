@@ -1,7 +1,8 @@
-//! The client that the `migration` scenario adds: it copies the source's topics, promotes them, and compares.
+//! The client that the `migration` scenario adds. It copies the source cluster's topics, promotes them, and compares
+//! the two clusters.
 //!
-//! I19: a promoted topic has the source's records and its groups' offsets, and a second run rewinds no group. After
-//! a forced promotion it has a prefix of the records, no open transaction, and no group beyond its end.
+//! I19: a promoted topic has the source's records and its groups' offsets, and a second run rewinds no group. After a
+//! forced promotion, the topic has a prefix of the records, no open transaction, and no group offset beyond its end.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -33,10 +34,10 @@ const TOPICS: [(&str, i32); 4] = [
     (RESTLESS, 1),
 ];
 const PAUSE: Duration = Duration::from_millis(50);
-/// Of runs that end with an error, as they may while a node is down.
+/// The maximum number of promotion runs that end with an error, which can happen while a node is down.
 const FAILURES_MAX: u32 = 60;
 
-/// What the scenario and the client share. Cheap to clone.
+/// The state that the scenario and the client share. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct MigrationClients {
     source: Clients,
@@ -47,9 +48,10 @@ pub(crate) struct MigrationClients {
 #[derive(Debug, Default)]
 struct Progress {
     has_source_ended: AtomicBool,
-    /// Counts the runs of commands, and the end.
+    /// A progress counter. It increases with each run of a command, after the promotion and after the comparison.
     runs: AtomicU64,
-    /// The copy skipped too few deleted offsets to hold an abort marker for each transaction that may have been open.
+    /// Whether the copy skipped too few deleted offsets to hold an abort marker for each transaction that may have been
+    /// open.
     may_lack_marker: AtomicBool,
     is_promoted: AtomicBool,
     is_done: AtomicBool,
@@ -70,7 +72,8 @@ impl Observer for MigrationClients {
     fn verifying(&self, _: usize, _: usize) {}
 }
 
-/// How many offsets the source deleted before they were copied, if a warning is about that.
+/// Returns how many offsets the source deleted before they were copied, or `None` if the warning is about something
+/// else.
 fn skipped_offsets(warning: &str) -> Option<u32> {
     let (_, range) = warning.split_once("the source deleted offsets ")?;
     let mut offsets = range.split(' ').filter_map(|word| word.parse::<u32>().ok());
@@ -85,7 +88,7 @@ fn selection() -> Selection {
     }
 }
 
-/// Drops the command once it has been woken `steps` times, each time by a response or a timer.
+/// Simulates a crash by dropping the command once it has been woken `steps` times, each time by a response or a timer.
 async fn crash_after<T>(mut steps: u64, command: impl Future<Output = T>) -> Option<T> {
     let mut command = pin!(command);
     poll_fn(|context| match command.as_mut().poll(context) {
@@ -150,7 +153,7 @@ impl MigrationClients {
         }
     }
 
-    /// The source has no more clients and no more faults.
+    /// Signals that the source cluster has no more clients and no more faults.
     pub(crate) fn end_source(&self) {
         self.progress.has_source_ended.store(true, Relaxed);
     }
@@ -219,7 +222,7 @@ impl MigrationClients {
         Ok(())
     }
 
-    /// A copy that crashes at any time, and is started again.
+    /// Runs the copy, crashes it at a random time and restarts it, in an endless loop.
     async fn copy_repeatedly(&self, rng: &Rng, has_created: &AtomicBool) {
         let options = CopyOptions {
             replication_factor: None,
@@ -258,7 +261,8 @@ impl MigrationClients {
         }
     }
 
-    /// Each run gets further than the one before, and runs begin anew once the topics are promoted.
+    /// Runs the promotion repeatedly, and crashes each run a little later than the previous one. Once the topics are
+    /// promoted, the crash point restarts at the first step.
     async fn promote_with_crashes(&self, rng: &Rng, is_forced: bool) {
         let stride_max = if coin(rng) { 1 } else { 8 };
         let (mut steps, mut moved, mut failures) = (0, None, 0);
@@ -317,7 +321,8 @@ impl MigrationClients {
         }
     }
 
-    /// Deletes a copy that the promotion has reason to refuse, so that the next run copies it again.
+    /// If the promotion has refused a copied topic for a valid reason, deletes that topic so that the next run copies
+    /// it again.
     async fn follow_advice(&self, error: &str) {
         let refusal = format!("{RESTLESS}-0: the source removed the end of a transaction");
         if error.contains(&refusal) && self.progress.may_lack_marker.load(Relaxed) {
@@ -326,7 +331,8 @@ impl MigrationClients {
         }
     }
 
-    /// An application may start as soon as its topics take writes. Returns the later offsets that it commits.
+    /// Simulates an application that moves to the target as soon as its topics accept writes. Returns the higher
+    /// offsets that the application commits there.
     async fn move_application(&self) -> Commits {
         let mut commits = group_offsets(&self.source).await;
         let copied = group_offsets(&self.target).await;
@@ -373,7 +379,7 @@ impl MigrationClients {
         let (copied, original) = read(ReadCommitted).await;
         match (topic, is_forced) {
             (KEYED, false) => table(&copied) == table(&original),
-            // Each side removes records at its own time.
+            // Each cluster compacts and deletes on its own schedule, so only the offsets that both have are compared.
             (KEYED | RESTLESS, _) => copied.iter().all(|record| {
                 let same_offset = original.iter().find(|it| it.offset == record.offset);
                 same_offset.is_none_or(|it| it == record)

@@ -1,7 +1,7 @@
-//! The client that requests cluster operations. It takes its jobs from the driver, runs them side by
-//! side, and sends each request to any node in service.
+//! The client that requests cluster operations. It takes its jobs from the scenario driver, runs them concurrently, and
+//! sends each request to a random node in service.
 //!
-//! Absent: which operations are requested and what must come of them (`cluster_scenario`).
+//! Absent: the choice of operations and the checks of their effects (`cluster_scenario`).
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ const TIMEOUT_MS: i32 = 2_000;
 /// The resource type of a broker's configuration; an empty name is the cluster's default.
 const BROKER_RESOURCE: i8 = 4;
 
-/// What all responses have in common.
+/// The fields that all responses have in common.
 struct Reply {
     code: i16,
     message: Option<Str>,
@@ -67,7 +67,8 @@ impl Clients {
         }
     }
 
-    /// Returns the last response, and whether any request stayed without a final one.
+    /// Requests an operation, with retries. Returns the last response, and whether the outcome of any attempt is
+    /// unknown.
     async fn request(&self, operation: &Operation, insists: bool, rng: &Rng) -> (Response, bool) {
         let now = || turmoil::sim_elapsed().unwrap_or_default();
         let (deadline, mut is_in_doubt) = (now() + RETRY_MAX, false);

@@ -1,8 +1,8 @@
-//! A topic to which an operator does everything at once, through all trouble: it is compacted, loses its
-//! oldest records, changes its class, moves between nodes and may be led uncleanly.
+//! A topic that undergoes every kind of change at once, during all faults. It is compacted, loses its oldest records,
+//! changes its durability, moves between nodes and allows unclean elections.
 //!
-//! Each of these has its own tests; what goes wrong is where two of them meet replication.
-//! Absent: anybody who reads the topic. Its replicas are compared in the end.
+//! Each of these features has its own tests, but bugs appear where two of them interact with replication. Absent: a
+//! consumer of the topic. Its replicas are compared at the end.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -26,14 +26,14 @@ use crate::machine::{node_at, wall_millis};
 use crate::trouble::{coin, millis};
 
 pub(crate) const RESTLESS: &str = "restless";
-/// So few that compaction leaves gaps, within batches and between them.
+/// There are so few keys that compaction leaves gaps, within batches and between them.
 const KEYS: u64 = 12;
-/// It is hardly ever written to.
+/// The partition that is hardly ever written to.
 const IDLE: PartitionId = PartitionId::new(2);
-/// After this long something else is tried.
+/// The time after which a step is abandoned for the next one.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// What was acknowledged with `acks=all`.
+/// The records that were acknowledged with `acks=all`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Restless(Arc<Mutex<Vec<(PartitionId, Record)>>>);
 
@@ -50,7 +50,8 @@ impl Restless {
 }
 
 impl Clients {
-    /// Makes the topic, and gives it no rest until it is told to stop.
+    /// Creates the topic, and keeps writing to it, reconfiguring it and reassigning it until the scenario stops the
+    /// clients.
     pub(crate) async fn unsettle(self) -> turmoil::Result {
         let configs = [
             ("cleanup.policy", "compact,delete"),
@@ -73,7 +74,8 @@ impl Clients {
                 match rng.below(12) {
                     0 => self.reconfigure(&rng).await,
                     1 => self.reassign(&rng, partition).await,
-                    // The next record would make up for what somebody forgot to say.
+                    // This partition stays mostly idle, because a new record would mask an update that a node failed to
+                    // propagate.
                     _ if partition == IDLE && rng.below(30) > 0 => Ok(()),
                     _ => self.write_some(&rng, partition).await,
                 }
@@ -104,7 +106,7 @@ impl Clients {
             .await
     }
 
-    /// To two nodes or to three, or back from a move that is under way.
+    /// Reassigns the partition to two or three nodes, or cancels a reassignment in progress.
     async fn reassign(&self, rng: &Rng, partition: PartitionId) -> Result<(), ClientError> {
         let machines = self.roster.machines();
         let any = || usize::try_from(rng.below(machines.len() as u64)).unwrap_or(0);
@@ -128,12 +130,14 @@ impl Clients {
         connection.call(&request, 0).await.map(drop)
     }
 
-    /// Records at once, so that a batch has several. Sometimes those before them go.
+    /// Sends several records together, so that they share a batch. Sometimes also deletes earlier records with
+    /// DeleteRecords.
     async fn write_some(&self, rng: &Rng, partition: PartitionId) -> Result<(), ClientError> {
         let (client, is_safe) = (self.connect().await, coin(rng));
         let options = ProducerOptions {
             acks: if is_safe { Acks::All } else { Acks::Leader },
-            // The last batch of an idempotent producer leaves no gap.
+            // Only some producers are idempotent, because compaction keeps an idempotent producer's last batch and so
+            // leaves no gap there.
             idempotent: is_safe && coin(rng),
             delivery_timeout: PATIENCE,
             ..ProducerOptions::default()

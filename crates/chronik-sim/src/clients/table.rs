@@ -23,19 +23,19 @@ use crate::trouble::millis;
 
 const FIRST: PartitionId = PartitionId::new(0);
 const WRITERS: u32 = 3;
-/// Tombstones and markers would go within a second.
+/// With these settings, tombstones and markers become removable within a second.
 const EAGER_CLEANUP: [(&str, &str); 3] = [
     ("segment.ms", "200"),
     ("min.cleanable.dirty.ratio", "0.01"),
     ("delete.retention.ms", "50"),
 ];
 
-/// The values with which each key may end; `None` is a deleted key. A key without an entry must be absent.
+/// The possible final values of each key, where `None` means deleted. A key without an entry must be absent.
 pub(crate) type Outcomes = BTreeMap<Bytes, BTreeSet<Option<Bytes>>>;
 
 type Write = (Bytes, Option<Bytes>);
 
-/// The writers and their model. Cheap to clone.
+/// The writers and their model. The handle is cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Table {
     clients: Clients,
@@ -93,7 +93,7 @@ impl Table {
         Ok(())
     }
 
-    /// Gives the internal topics the same clean-up, once the writers have caused them to exist.
+    /// Applies the same clean-up settings to the internal topics, once the writers' requests have created them.
     pub(crate) async fn configure_internal_topics(self) -> turmoil::Result {
         let client = self.clients.connect().await;
         let changes =
@@ -126,13 +126,13 @@ impl Table {
     }
 }
 
-/// Writes keys of its own, one transaction after the other.
+/// A producer that writes its own set of keys, one transaction after the other.
 struct TableWriter {
     table: Table,
     process: u32,
     rng: Rng,
     transactions: u32,
-    /// Keys that it has committed and not deleted.
+    /// The keys that this writer has committed and not deleted.
     live: Vec<Bytes>,
 }
 
@@ -163,7 +163,8 @@ impl TableWriter {
         }
     }
 
-    /// `None` if the producer is of no further use. Its open transaction then times out.
+    /// Runs one transaction. Returns `None` if the producer is no longer usable, in which case its open transaction
+    /// times out.
     async fn transact(&mut self, producer: &mut TransactionalProducer, group: &str) -> Option<()> {
         let (writes, commits) = self.plan();
         for (key, value) in writes.clone() {
@@ -180,7 +181,7 @@ impl TableWriter {
         let group = GroupMetadata::standalone(group);
         producer.send_offsets(&group, &offsets).await.ok()?;
         producer.flush().await;
-        // Most faults then find open transactions.
+        // The pause keeps transactions open, so that most faults hit an open transaction.
         sleep(millis(&self.rng, 0, self.table.clients.pause_max)).await;
         if !commits {
             return producer.abort().await.ok();
@@ -200,13 +201,13 @@ impl TableWriter {
         is_committed.then_some(())
     }
 
-    /// The records of the next transaction, and whether it commits.
+    /// Chooses the records of the next transaction, and whether it commits.
     fn plan(&mut self) -> (Vec<Write>, bool) {
         self.transactions += 1;
         let (process, number) = (self.process, self.transactions);
         let value = Some(Bytes::from(format!("value-{number}")));
         let mut writes = vec![(format!("often-{process}").into(), value.clone())];
-        // Without such a key, compaction leaves nothing of the transaction but its marker.
+        // Some transactions have no write-once key, so that compaction leaves nothing of them but the marker.
         if self.rng.below(4) > 0 {
             writes.push((format!("once-{process}-{number}").into(), value));
         }

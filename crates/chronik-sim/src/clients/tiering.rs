@@ -1,4 +1,4 @@
-//! The client that tiers topics in the `backup` scenario, and reads their evicted records again and again.
+//! The client that tiers topics in the `backup` scenario, and repeatedly reads their evicted records.
 //!
 //! I20: the writers' topic always starts at offset 0, and every read of it gives the same records.
 
@@ -13,24 +13,24 @@ use super::{Clients, RESTLESS, TOPIC, partitions, read_all};
 use crate::backup::SimStore;
 use crate::trouble::{coin, millis, pick};
 
-/// Closed segments leave the disks at once.
+/// With these settings, closed segments are evicted from the local disks immediately.
 pub(super) const EAGER: [(&str, &str); 3] = [
     ("remote.storage.enable", "true"),
     ("local.retention.bytes", "1"),
     ("segment.ms", "400"),
 ];
 
-/// Cheap to clone.
+/// The tiering client's state. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct TieringClients {
     pub(crate) clients: Clients,
     pub(crate) store: SimStore,
-    /// Whether the topic with retention and DeleteRecords is tiered too, which must not be compacted.
+    /// Whether the topic that uses retention and DeleteRecords is tiered too. That topic must then not be compacted.
     pub(crate) has_deletions: bool,
 }
 
 impl TieringClients {
-    /// Until the other clients stop. Their last reads then meet a store without faults.
+    /// Runs until the other clients stop, and then turns off the store's faults for their last reads.
     pub(crate) async fn run(self) -> turmoil::Result {
         let stopping = async {
             while !self.clients.is_stopping() {
@@ -49,7 +49,7 @@ impl TieringClients {
 
     async fn tier_and_read(&self) {
         let (rng, mut known) = (self.clients.rng(97), BTreeMap::new());
-        // Half of the topics have records and a backup before.
+        // In half of the runs, the topics already have records and a backup when they become tiered.
         sleep(millis(&rng, 0, 6_000) * u32::from(coin(&rng))).await;
         self.clients.alter(TOPIC, &EAGER).await;
         if self.has_deletions {
@@ -73,7 +73,7 @@ impl TieringClients {
         (self.clients.recorder).violation(format_args!("I20: {TOPIC}-{id}: {text}"));
     }
 
-    /// `known` has the records of the longest read so far.
+    /// Reads a partition and compares its records with `known`, which holds the records of the longest read so far.
     async fn read(
         &self,
         client: &Client,
@@ -102,7 +102,7 @@ impl TieringClients {
                 .await?
                 .remove(&id)
                 .flatten();
-            // A marker or an aborted record may be the first.
+            // The search may return an earlier offset, because a marker or an aborted record can be the first match.
             if found.is_some_and(|found| found.offset > record.offset) {
                 self.violation(id, &format!("a search skips offset {}", record.offset));
             }

@@ -36,18 +36,18 @@ pub(super) const OUTPUT: &str = "output";
 pub(super) const OUTPUT_PARTITIONS: i32 = 2;
 pub(super) const WRITERS: u32 = 3;
 const FIRST: PartitionId = PartitionId::new(0);
-/// So many that the last record of most keys is in a compacted segment.
+/// There are so many keys that the last record of most keys is in a compacted segment.
 const KEYS: u64 = 24;
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bounds each step after the faults.
+/// The time limit for each step after the faults.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(15);
-/// Segments roll in the middle of many transactions.
+/// With this setting, segments roll in the middle of many transactions.
 const TINY_SEGMENTS: (&str, &str) = ("segment.ms", "400");
 const EAGER_COMPACTION: (&str, &str) = ("min.cleanable.dirty.ratio", "0.1");
-/// The first protocol, and the newest that the cluster has finalised.
+/// Transaction protocol 1, and the newest protocol that the cluster has finalised (`None`).
 const PROTOCOLS: [Option<TransactionVersion>; 2] = [Some(TransactionVersion::V1), None];
 
-/// What the scenario's clients share. Cheap to clone.
+/// The state that the scenario's clients share. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct TransactionClients {
     clients: Clients,
@@ -55,7 +55,7 @@ pub(crate) struct TransactionClients {
     compacted: Workload,
     expiring: Workload,
     group: Arc<Group>,
-    /// Each client holds a receiver until it has ended.
+    /// The stop signal. Each client holds a receiver until it has ended.
     stop: watch::Sender<bool>,
     stop_processors: watch::Sender<bool>,
     /// Whether writers mostly let an abort race with their first record.
@@ -104,7 +104,7 @@ impl TransactionClients {
         Ok(())
     }
 
-    /// A client that outlasts every fault, so that an error of its readers is a violation.
+    /// Connects a client that retries for longer than any fault lasts, so that an error of its readers is a violation.
     async fn connect_patiently(&self) -> Client {
         loop {
             let options = ClientOptions {
@@ -119,7 +119,7 @@ impl TransactionClients {
         }
     }
 
-    /// Odd processes use the newest protocol.
+    /// Creates the producer of a process. Odd processes use the newest protocol.
     fn producer(&self, client: Client, process: u32) -> RecordedProducer {
         let options = TransactionOptions {
             protocol: PROTOCOLS[process as usize % 2],
@@ -133,7 +133,7 @@ impl TransactionClients {
         self.workload.producer(client, process, id, options)
     }
 
-    /// Three transactional writers, and one without transactions.
+    /// Runs three transactional writers, and one writer without transactions.
     pub(crate) async fn write(self) -> turmoil::Result {
         let mut writers = JoinSet::new();
         for process in 1..=WRITERS {
@@ -158,7 +158,7 @@ impl TransactionClients {
         Ok(())
     }
 
-    /// One member of the group that copies the input to the output.
+    /// Runs one member of the group that copies the input topic to the output topic.
     pub(crate) async fn process(self, index: u32) -> turmoil::Result {
         let (process, stop) = (40 + index, self.stop_processors.subscribe());
         let producer = self.producer(self.clients.connect().await, process);
@@ -174,7 +174,7 @@ impl TransactionClients {
         Ok(())
     }
 
-    /// Follows the output, reads the cleaned topics again and again, and polls the group's offsets.
+    /// Tails the output topic, repeatedly reads the compacted and the expiring topic, and polls the group's offsets.
     pub(crate) async fn read(self) -> turmoil::Result {
         let mut stop = self.stop.subscribe();
         let client = self.connect_patiently().await;
@@ -219,7 +219,7 @@ impl TransactionClients {
         }
     }
 
-    /// Has the internal topics compacted, and deletes records regardless of open transactions.
+    /// Makes the internal topics compact eagerly, and then sends DeleteRecords regardless of open transactions.
     pub(crate) async fn clean_up(self) -> turmoil::Result {
         let (stop, rng) = (self.stop.subscribe(), self.clients.rng(81));
         let client = self.clients.connect().await;
@@ -271,10 +271,11 @@ impl TransactionClients {
         Ok(())
     }
 
-    /// I12: a new producer commits a transaction over all partitions of the input.
+    /// Checks I12: a new producer can commit a transaction over all partitions of the input topic.
     async fn commit_once(&self, process: u32) {
         let mut producer = self.producer(self.clients.connect().await, process);
-        // A leader may still be moving, and a transaction may time out while the client finds it.
+        // The producer gets three attempts, because a leadership may still be moving, and a transaction may time out
+        // while the client finds the new leader.
         for _ in 0..3 {
             let Some(mut transaction) = producer.begin().await else {
                 continue;

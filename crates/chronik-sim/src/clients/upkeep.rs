@@ -1,7 +1,7 @@
-//! Administration that goes on through trouble: topics come, are written to, lose their oldest
-//! records, and go; a name may come again.
+//! An admin client that keeps working during faults. It creates topics, writes to them, deletes their oldest records
+//! and deletes them. A topic name may be reused.
 //!
-//! What the checker of histories judges is another topic, from which nothing is ever deleted.
+//! The history checker uses a different topic, from which nothing is ever deleted.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,12 +17,12 @@ use tokio::time::sleep;
 
 use super::Clients;
 
-/// Names of topics that come and go.
+/// The number of names for the short-lived topics.
 const NAMES: u64 = 5;
-/// Bytes of a record; so large that segments fill and retention has something to do.
+/// The size of a record. It is large, so that segments fill and retention has something to delete.
 const RECORD_BYTES: usize = 12 << 10;
 
-/// Which topics there are; `None` where that is not known.
+/// Whether each topic exists, or `None` if that is unknown.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Upkeep(Arc<Mutex<BTreeMap<String, Option<bool>>>>);
 
@@ -33,7 +33,7 @@ impl Upkeep {
 }
 
 impl Clients {
-    /// Works until it is told to stop.
+    /// Creates, writes to and deletes topics until the scenario stops the clients.
     pub(crate) async fn keep_up(self) -> turmoil::Result {
         let rng = self.rng(51);
         while !self.is_stopping() {
@@ -82,7 +82,8 @@ impl Clients {
         self.learn(name, false, ErrorCode::UnknownTopicOrPartition, deleted);
     }
 
-    /// `already` is refused with when an earlier try has done it.
+    /// Records the result of creating or deleting a topic. `already` is the error code which means that an earlier
+    /// attempt succeeded.
     fn learn(&self, name: &str, exists: bool, already: ErrorCode, result: Result<(), ClientError>) {
         let what = if exists { "created" } else { "deleted" };
         let known = match result {
@@ -102,7 +103,7 @@ impl Clients {
 
     async fn write_and_trim(&self, name: &str, rng: &Rng) -> Result<(), ClientError> {
         let client = self.connect().await;
-        // What only a leader has is cut from its log once another one leads.
+        // Some writes use `acks=1`, so that records that only the leader has are truncated once another replica leads.
         let is_safe = rng.below(2) == 0;
         let options = ProducerOptions {
             acks: if is_safe { Acks::All } else { Acks::Leader },
@@ -112,7 +113,7 @@ impl Clients {
         };
         let producer = Producer::new(client.clone(), options).await?;
         let partition = PartitionId::new(0);
-        // At once, so that batches hold several records and a log may begin inside one.
+        // The records are sent together, so that batches hold several records and a log may begin inside a batch.
         let mut sent = Vec::new();
         for _ in 0..1 + rng.below(8) {
             let record = ProducerRecord {
@@ -137,7 +138,7 @@ impl Clients {
         Ok(())
     }
 
-    /// What was created is there, and what was deleted is not.
+    /// Checks that the created topics exist and that the deleted topics do not.
     pub(super) async fn look_for_topics(&self, client: &Client) {
         let there = match client.all_topics().await {
             Ok(there) => there,

@@ -1,12 +1,12 @@
-//! The cluster of [`super`] with nodes that stay away for longer than every retention and expiry, while
+//! The cluster of [`super`] with nodes that are absent for longer than every retention and expiry time, while
 //! transactions write to a compacted topic.
 //!
 //! ```text
 //! form ─► writers at work ─► a node leaves, and the clocks may jump by eight days ─► it returns
-//!      ─► a fault while it catches up ─► (again) ─► healed ─► each replica is read
+//!      ─► a fault while it catches up ─► (again) ─► all faults end ─► each replica is read
 //! ```
-//! Checked: what `read_committed` gives on each replica is what the writers committed (I8, I11), and is
-//! the same on all replicas of `__consumer_offsets` and `__transaction_state` (I2).
+//! Checked: a `read_committed` read of each replica returns what the writers committed (I8, I11), and returns the
+//! same on all replicas of `__consumer_offsets` and `__transaction_state` (I2).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,9 +30,9 @@ use crate::settings::Settings;
 use crate::trouble::{Trouble, coin, millis};
 use crate::world::{Stuck, World};
 
-/// Beyond the defaults of all retentions and of `chronik.replica.absence.max.ms`.
+/// The size of a clock jump. It exceeds the defaults of all retention times and of `chronik.replica.absence.max.ms`.
 const JUMP_MS: i64 = 8 * 86_400_000;
-/// After a jump, a node deletes nothing by time until it has read the voters' clocks again.
+/// After a clock jump, a node suspends time-based deletion until it has read the voters' clocks again.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The live keys of a compacted partition, with their values.
@@ -42,7 +42,7 @@ type Contents = BTreeMap<Bytes, Bytes>;
 #[must_use]
 pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     let mut settings = only.map_or_else(|| Settings::draw(seed), |_| Settings::FIXED);
-    // So that the others go on for most of an absence.
+    // The session is short, so that the other nodes make progress for most of an absence.
     settings.broker_session_ms = Some(1000);
     settings.producer_expiration_ms = Some(1000);
     let plan = Plan {
@@ -78,7 +78,7 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     })
 }
 
-/// Small transactions on four keys, without faults. Checked: no replica keeps growing.
+/// Runs small transactions on four keys without faults, and checks that no replica keeps growing.
 #[must_use]
 pub fn run_small_transactions(seed: u64, level: Level) -> Report {
     const QUARTER_STEPS: u32 = 50;
@@ -129,7 +129,7 @@ pub fn run_small_transactions(seed: u64, level: Level) -> Report {
     })
 }
 
-/// One of the cluster's faults, fitted to this scenario's hosts and clocks.
+/// Draws one of the cluster scenario's faults, adapted to this scenario's hosts and clocks.
 fn draw_fault(world: &World<'_>, only: Option<Kind>) -> Option<Fault> {
     let mut fault = Fault::draw(world, only)?;
     if let Fault::Machine {
@@ -139,7 +139,7 @@ fn draw_fault(world: &World<'_>, only: Option<Kind>) -> Option<Fault> {
     {
         *host = "writers";
     }
-    // A drawn clock would be eight days behind the others.
+    // Clock faults are skipped, because they would set a clock eight days behind the others.
     (!matches!(fault, Fault::Clock { .. })).then_some(fault)
 }
 
@@ -265,7 +265,8 @@ fn first_difference(found: &Contents, model: &Outcomes) -> Option<String> {
     })
 }
 
-/// What a consumer would build from this replica, with the replica's own transaction indexes.
+/// Returns the keys and values that a `read_committed` consumer would get from this replica, using the replica's own
+/// transaction indexes.
 fn read_committed(log: &Arc<PartitionLog>) -> Result<Contents, String> {
     let offsets = log.offsets();
     let (start, end) = (offsets.log_start, offsets.log_end);

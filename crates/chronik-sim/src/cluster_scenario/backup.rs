@@ -4,10 +4,11 @@
 //!
 //! ```text
 //! the other scenario ─► a leader that is cut off still reaches the store ─► an unclean election loses
-//!      backed-up records ─► the store heals
+//!      backed-up records ─► the store's faults end
 //!      ─► the clocks jump beyond all windows ─► uploads and sweeps end ─► a last restore ─► the checker
 //! ```
-//! Checked: I18 and I20 (`crate::backup`, `TieringClients`). Absent: quorum recoveries, and the restore of groups and users.
+//! Checked: I18 and I20 (`crate::backup`, `TieringClients`). Absent: quorum recoveries, and the restore of groups and
+//! users.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,10 +28,10 @@ use crate::settings::Settings;
 use crate::trouble::{coin, millis};
 use crate::world::{PATIENCE, Stuck, World};
 
-/// Beyond the skew of every clock.
+/// The final clock skew of all nodes, which exceeds every earlier skew.
 const FINAL_SKEW_MS: i64 = 80_000;
 
-/// Runs a seed to its end. With `only`, all faults are of that kind and the limits are not drawn.
+/// Runs a seed to its end. With `only`, all faults are of that kind and the settings are fixed.
 #[must_use]
 pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     let shape = match only {
@@ -52,7 +53,8 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     run_scenario(plan, level, &load, |world, clients| {
         let store = SimStore::draw(seed, &world.recorder);
         world.backup = Some(Checker::new(&store, &world.recorder, seed));
-        // With the usual skews, which exceed the window, a node's sweep leaves only the newest objects.
+        // Most seeds use small clock skews. The usual skews exceed the restore window, so a node's sweep would leave
+        // only the newest objects.
         let has_close_clocks = world.rng.below(4) > 0;
         for machine in &world.machines {
             machine.host.set_store(store.clone());
@@ -96,8 +98,9 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     })
 }
 
-/// A leader is cut off while its backup lags. Its successor uploads a part, and then only the deposed leader reaches the
-/// store. That one must neither evict by its own manifest, nor delete the chunks that the successor has yet to publish.
+/// Cuts a leader off while its backup lags. Its successor uploads some chunks, and then only the deposed leader can
+/// reach the store. The deposed leader must neither evict based on its own manifest, nor delete the chunks that the
+/// successor has not yet published.
 fn depose_leader(
     world: &mut World<'_>,
     clients: &BackupClients,
@@ -150,7 +153,8 @@ fn depose_leader(
     world.until("the deposed leader does not return", is_whole)
 }
 
-/// The follower of a partition is down while the backup advances, and is then its only replica.
+/// Loses records through an unclean election: a partition's follower is down while the backup advances, and then
+/// returns as the only live replica.
 fn lose_records(
     world: &mut World<'_>,
     clients: &BackupClients,

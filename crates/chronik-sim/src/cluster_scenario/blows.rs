@@ -1,4 +1,4 @@
-//! What goes wrong in a cluster: trouble of one machine, several at once, and the network between.
+//! The faults of a cluster: on one machine, on several at once, and in the network between them.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -16,26 +16,26 @@ use crate::machine::{Machine, place, skew_of};
 use crate::trouble::{Trouble, coin, millis, pick};
 use crate::world::{Link, Stuck, World};
 
-/// A kind of trouble.
+/// A kind of fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// None at all.
+    /// No fault.
     Nothing,
-    /// One machine has trouble of its own: power, process, disk, its clients.
+    /// One machine has a fault of its power, its process, its disk or its clients' connections.
     Machine,
-    /// Processes die or the power goes where a partition or the metadata log is led, or everywhere.
+    /// A process kill or power cut hits a partition leader, the controller, a random node or all nodes.
     Power,
-    /// Links between nodes are cut, one way or both.
+    /// Links between nodes are cut, in one or both directions.
     Cut,
-    /// A leader is cut off from all nodes for longer than its session, and still has its clients.
+    /// A leader is cut off from all nodes for longer than its broker session, but its clients can still reach it.
     Stale,
-    /// A machine stands still, and then everything comes at once.
+    /// A machine's network and disk I/O stall, and then all delayed I/O completes at once.
     Stall,
     /// A wall clock jumps.
     Clock,
-    /// A second process claims to be a node.
+    /// A second process claims the identity of a running node.
     Double,
-    /// Somebody calls who is none, or claims as a client to be a replica.
+    /// An unauthenticated peer connects to the internal listener, or a client claims to be a replica.
     Stranger,
     /// A machine comes back with an empty disk.
     Loss,
@@ -43,7 +43,7 @@ pub enum Kind {
     Majority,
     /// A machine comes back with an old copy of its disk.
     Copy,
-    /// The metadata log of a node ends earlier than it did.
+    /// A node's metadata log is truncated.
     Metadata,
     /// The end of a node's journal cannot be read.
     Tail,
@@ -55,7 +55,7 @@ pub enum Kind {
     Flip,
 }
 
-/// Each kind with its name, and how often it is drawn.
+/// Each kind with its name and its weight in the random draw.
 const KINDS: [(&str, Kind, u64); 17] = [
     ("nothing", Kind::Nothing, 0),
     ("machine", Kind::Machine, 8),
@@ -104,24 +104,24 @@ impl FromStr for Kind {
     }
 }
 
-/// One blow, and how long it lasts where it lasts.
+/// One fault, with its duration if it has one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
     Machine {
         at: usize,
         trouble: Trouble,
     },
-    /// The power of these machines goes, or their processes die.
+    /// These machines lose power, or their processes are killed.
     Down {
         at: Vec<usize>,
         is_killed: bool,
     },
-    /// Who connects over such a link is refused.
+    /// Connections over these links are refused.
     Cut {
         links: Vec<Link>,
         lasts: Duration,
     },
-    /// Nothing is heard over these links, both ways, and what was sent never comes.
+    /// These links silently drop all traffic in both directions.
     Silence {
         links: Vec<Link>,
         lasts: Duration,
@@ -138,7 +138,7 @@ pub(super) enum Fault {
         at: usize,
         lasts: Duration,
     },
-    /// Somebody calls at a machine while these links are cut.
+    /// An unauthenticated peer connects to a machine while these links are cut.
     Stranger {
         at: usize,
         links: Vec<Link>,
@@ -201,7 +201,8 @@ impl Fault {
                 lasts: millis(&world.rng, 500, 6_000),
             },
             Kind::Stranger => {
-                // A leader that waits for its followers is whom a false one could mislead.
+                // Half of these faults target a leader that is waiting for its followers, because a false follower
+                // could mislead that leader.
                 let (at, links) = match coin(&world.rng) {
                     true => {
                         let at = leader(world);
@@ -234,7 +235,7 @@ impl Fault {
         })
     }
 
-    /// One machine without the others, or one link; one way or both.
+    /// Draws a fault that cuts one machine off from all others or from one other, in one or both directions.
     fn cut(world: &World<'_>) -> Self {
         let at = somebody(world);
         let mut others = world.roster.machines();
@@ -258,8 +259,8 @@ impl Fault {
         Self::Cut { links, lasts }
     }
 
-    /// How long another machine may lose its power after this one begins; `None` where the others
-    /// have to stay up.
+    /// Returns the period after the start of this fault in which another machine may lose power, or `None` if the other
+    /// machines must stay up.
     fn company(&self, world: &World<'_>) -> Option<Duration> {
         match self {
             Self::Loss { .. } if !world.plan.keeps_two_copies() => None,
@@ -312,7 +313,8 @@ impl Fault {
                 if world.plan.keeps_two_copies() {
                     return Ok(());
                 }
-                // The last good replica must not leave while the lost one still counts.
+                // The scenario waits, because the last good replica must not fail while the replica on the lost disk
+                // still counts as in sync.
                 world.until("a lost disk is not noticed", |world| is_missed(world, at))
             }
             Self::Majority => disks::lose_majority(world),
@@ -321,7 +323,7 @@ impl Fault {
     }
 }
 
-/// All links between a machine and the others, both ways.
+/// Returns all links between a machine and the others, in both directions.
 pub(super) fn links_of(world: &World<'_>, at: usize) -> Vec<Link> {
     let name = |at: usize| world.machines[at].name;
     let others = (0..world.nodes().len()).filter(|other| *other != at);
@@ -329,7 +331,7 @@ pub(super) fn links_of(world: &World<'_>, at: usize) -> Vec<Link> {
     both.collect()
 }
 
-/// Whether the other machines have all that was acknowledged, of partitions and of the metadata.
+/// Whether the other machines have all acknowledged records and metadata, so that this machine may lose its disk.
 fn is_spare(world: &World<'_>, at: usize) -> bool {
     let others_have_all = |image: &MetadataImage| {
         let mut partitions = image
@@ -350,7 +352,7 @@ fn is_spare(world: &World<'_>, at: usize) -> bool {
     !nodes.is_empty() && all_know && are_known
 }
 
-/// Whether everybody knows that the node of a machine is gone, or has come back.
+/// Whether every node knows that this machine's node is fenced, or has re-registered with its new directory.
 fn is_missed(world: &World<'_>, at: usize) -> bool {
     let present = world.machines[at]
         .inspector()
@@ -366,7 +368,7 @@ fn is_missed(world: &World<'_>, at: usize) -> bool {
     })
 }
 
-/// Shorter or longer than a broker's session.
+/// Draws a duration that is either shorter or longer than a broker session.
 fn long_or_short(world: &World<'_>) -> Duration {
     let session = u64::try_from(world.plan.session().as_millis()).unwrap_or(0);
     match coin(&world.rng) {
@@ -392,7 +394,7 @@ pub(super) fn any(world: &World<'_>) -> usize {
     pick(&world.rng, &world.roster.machines()).unwrap_or(0)
 }
 
-/// Where the first partition is led, as far as somebody knows.
+/// Returns the machine that leads the first partition according to some node's metadata, or else a random machine.
 fn leader(world: &World<'_>) -> usize {
     let fallback = any(world);
     let image = inspectors(world).into_iter().find_map(|node| node.image());

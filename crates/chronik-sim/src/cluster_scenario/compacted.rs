@@ -1,8 +1,10 @@
-//! Replicas of a compacted partition, record by record: each is compacted at its own time.
+//! Compares the replicas of a compacted partition record by record, because each replica is compacted on its own
+//! schedule.
 //!
-//! I2: no two hold different records at one offset. I1 and I11: what one of them holds, or what was
-//! acknowledged, another lacks only for a later record of the same key, or as a tombstone that went with
-//! all earlier ones. An unclean election may have taken any record.
+//! I2: no two replicas hold different records at the same offset. I1 and I11: a replica may lack a record that was
+//! acknowledged or that another replica holds in only two cases. Either it has a later record of the same key, or the
+//! record is a tombstone that was removed together with all earlier records of its key. After an unclean election, any
+//! record may be missing.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +14,10 @@ use chronik_types::Offset;
 
 use super::contents;
 
-/// By their offsets.
+/// A replica's records, by offset.
 pub(super) type Records = BTreeMap<i64, Record>;
 
-/// All records of a log from an offset on.
+/// Returns all records of a log from an offset on.
 pub(super) fn records(log: &PartitionLog, start: Offset) -> Result<Records, String> {
     let bytes = contents(log, start)?;
     let mut all = Records::new();
@@ -31,7 +33,7 @@ pub(super) fn records(log: &PartitionLog, start: Offset) -> Result<Records, Stri
     Ok(all.split_off(&start.get()))
 }
 
-/// The first thing that is wrong with the replicas, in words.
+/// Compares the replicas, and fails with a description of the first violation.
 pub(super) fn judge(
     replicas: &[Records],
     acknowledged: &[Record],
@@ -61,7 +63,8 @@ pub(super) fn judge(
 mod tests {
     use super::*;
 
-    /// A letter is the key of a record, a capital that of a tombstone, a blank a gap.
+    /// Builds a log from text: a lowercase letter is a record's key, a capital is a tombstone's key, and a blank is a
+    /// gap.
     fn log(keys: &str) -> Records {
         let record = |(offset, key): (i64, u8)| Record {
             offset,

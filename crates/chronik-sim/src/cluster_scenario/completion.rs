@@ -1,8 +1,8 @@
-//! What must hold once faults have stopped: every accepted operation completes.
+//! Checks that every accepted cluster operation completes once the faults have stopped.
 //!
-//! No planned move is left, a drained node has no replicas, a removed node is gone, the voters are as
-//! the intents say, and internal topics follow the cluster's size. After a rebalance, the replica counts
-//! of a topic differ by at most one between nodes.
+//! No planned move is left, a drained node has no replicas, a removed node is gone, the voters match the nodes'
+//! intents, and the internal topics' replication factor matches the cluster's size. After a rebalance, the replica
+//! counts of a topic differ by at most one between nodes.
 
 use chronik_controller::{Drain, MetadataImage, TopicImage};
 use chronik_server::Inspector;
@@ -14,11 +14,11 @@ use crate::machine::{Entry, node_at};
 use crate::operation::{Operation, Operations};
 use crate::world::World;
 
-/// `offsets.topic.replication.factor`
+/// The value of `offsets.topic.replication.factor`.
 const OFFSETS_REPLICAS: usize = 3;
 
-/// Whether only registered directories vote, and each node votes as its intent says. A node without
-/// an intent votes if it formed the cluster.
+/// Whether all voters have registered directories, and each node is a voter exactly if its intent requires it. A node
+/// without an intent is a voter if it was one of the founders.
 pub(super) fn voters_match(world: &World<'_>, node: &Inspector, image: &MetadataImage) -> bool {
     let voters = node.voters();
     let are_registered = voters.iter().all(|voter| {
@@ -52,7 +52,7 @@ pub(crate) fn report(world: &World<'_>, operations: &Operations) {
     }
 }
 
-/// What the cluster has yet to do, in words.
+/// Describes the work that the cluster still has to do.
 fn unfinished(world: &World<'_>, operations: &Operations) -> Vec<String> {
     let Some(image) = world.watch.newest() else {
         return vec!["there is no metadata".to_owned()];
@@ -84,7 +84,7 @@ fn unfinished_on(world: &World<'_>, image: &MetadataImage, at: usize) -> Option<
         let held = inspector.as_ref().map(Inspector::replicas);
         image.replica_count(node) > 0 || held.is_some_and(|held| !held.is_empty())
     };
-    // Two voters would be less available than one.
+    // A single voter waits for a third node, because two voters would be less available than one.
     let waits_for_third_voter = || {
         let voters = inspector.as_ref().map(Inspector::voters);
         voters.is_some_and(|voters| voters.len() == 1) && image.brokers().count() < 3
@@ -122,7 +122,7 @@ fn is_in_effect(world: &World<'_>, image: &MetadataImage, operation: &Operation)
         }
         Operation::Drain(node) => image.node_intent(*node).drain == Drain::Draining,
         Operation::Undrain(node) => image.node_intent(*node).drain == Drain::Off,
-        // An empty directory may have taken the id since.
+        // The check uses the removal history, because a node with an empty directory may have reused the id since.
         Operation::RemoveNode(node) => world.watch.was_removed(*node),
         Operation::SetReplicationFactor(names, factor) => {
             let topics = stable_topics(image).filter(|t| names.contains(&t.name.to_string()));

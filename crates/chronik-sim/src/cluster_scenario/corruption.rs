@@ -25,7 +25,7 @@ const DERIVED_SUFFIXES: [&str; 8] = [
 ];
 /// Topics that have a replica on every node, and whether they are compacted.
 const REPLICATED: [(&str, bool); 3] = [(TOPIC, false), (KEYED, true), ("__consumer_offsets", true)];
-/// Longer than the pause between two passes of the scrub.
+/// This wait is longer than the pause between two passes of the scrub.
 const SCRUB_WAIT: Duration = Duration::from_secs(4);
 const SCRUB_WAITS_MAX: usize = 10;
 
@@ -33,7 +33,7 @@ fn below(rng: &Rng, bound: usize) -> usize {
     usize::try_from(rng.below(bound as u64)).unwrap_or(0)
 }
 
-/// The files of the partition directories whose names start with `prefix`.
+/// Returns the files with this suffix in the partition directories whose names start with `prefix`.
 fn partition_files(disk: &SimDisk, prefix: &str, suffix: &str) -> Vec<PathBuf> {
     let entries = disk.list(DATA_DIR.as_ref()).unwrap_or_default().into_iter();
     let dirs = entries.filter(|dir| {
@@ -44,7 +44,8 @@ fn partition_files(disk: &SimDisk, prefix: &str, suffix: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Makes a third of the derived files missing, empty, garbage, or what they are on the `old` disk.
+/// Damages a third of the derived files: each is removed, emptied, filled with garbage, or replaced by its version on
+/// the `old` disk.
 pub(super) fn spoil_derived_files(disk: &SimDisk, old: &SimDisk, rng: &Rng) -> String {
     let mut spoilt = Vec::new();
     for suffix in DERIVED_SUFFIXES {
@@ -88,7 +89,8 @@ pub(super) fn flip_bytes(disk: &SimDisk, rng: &Rng) -> String {
             let Some((start, header)) = batches.get(below(rng, batches.len().max(1))) else {
                 return;
             };
-            // Not the small changes of base offset and epoch that decision 0016 lists.
+            // No CRC covers the base offset and the leader epoch, and some small changes to them are undetectable
+            // (decision 0016). Such flips are moved to the field's highest byte.
             let byte = match below(rng, header.size().min(100)) {
                 1..8 if is_compacted => 0,
                 13..16 => 12,

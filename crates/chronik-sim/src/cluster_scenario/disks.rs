@@ -1,9 +1,8 @@
-//! Disks that are not what they were: an old copy, an end or a part that cannot be read, and two of
-//! three that are lost.
+//! Disk faults: an old copy of a disk, an unreadable end or middle part, and the loss of two of three disks.
 //!
-//! Nobody can tell a disk that has silently lost its end from one that never had it, so the others
-//! stay up meanwhile: each of these begins and ends with a whole cluster. A node may refuse its disk,
-//! if it says what to do about it, and gets an empty one then.
+//! A node cannot distinguish a disk that silently lost its latest writes from one that never had them, so the other
+//! nodes stay up during these faults. Each fault begins and ends with a healthy cluster. A node may refuse to start on
+//! its disk if its error says what to do, and then gets an empty disk.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,11 +16,11 @@ use crate::machine::DATA_DIR;
 use crate::trouble::millis;
 use crate::world::{Stuck, World};
 
-/// What a node says that is not to be started from its disk again.
+/// The advice that a node logs when it refuses to start on its disk.
 const REFUSAL: &str = "Move the data directory aside and restart";
-/// What a node says that cannot belong to a cluster without a majority.
+/// The message that a node logs when it cannot join a cluster that has no majority.
 const NO_MAJORITY: &str = "needs a majority of the voters";
-/// Journal files, and frames in them, begin and lie like this (`docs/format.md`).
+/// The alignment of journal frames, and the magic numbers of journal files and frames (`docs/format.md`).
 const FRAME_ALIGN: usize = 4096;
 const FILE_MAGIC: &[u8] = b"CHRJ";
 const FRAME_MAGIC: &[u8] = b"CHJF";
@@ -29,21 +28,21 @@ const FRAME_MAGIC: &[u8] = b"CHJF";
 /// What happens to a disk while its machine has no power.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Damage {
-    /// It becomes what it was so long ago.
+    /// The disk is reset to its state of `age` ago.
     OldCopy { age: Duration },
-    /// The metadata log ends earlier.
+    /// The metadata log is truncated.
     ShortMetadata,
-    /// The last frames of the journal are noise.
+    /// The last frames of the journal are overwritten with garbage.
     JournalTail,
-    /// A frame within the journal is noise.
+    /// A frame in the middle of the journal is overwritten with garbage.
     JournalHole,
-    /// Derived files are lost or wrong; stale ones are as they were so long ago.
+    /// Derived files are missing or wrong. Stale files have their contents of `age` ago.
     DerivedFiles { age: Duration },
     /// Some batches have a flipped bit.
     FlippedBytes,
 }
 
-/// One disk is damaged, and the cluster becomes whole again.
+/// Damages one disk, and waits until the cluster is healthy again.
 pub(super) fn damage(world: &mut World<'_>, at: usize, damage: Damage) -> Result<(), Stuck> {
     until_whole(world, "the cluster is not whole before a disk is damaged")?;
     let mut copy = None;
@@ -91,8 +90,8 @@ fn until_whole(world: &mut World<'_>, otherwise: &str) -> Result<(), Stuck> {
     world.until(otherwise, is_whole)
 }
 
-/// Two of three disks are lost: a majority of the voters. Nothing may be made up; once the disks are
-/// found again, everything is there.
+/// Removes two of three disks, and so a majority of the voters. The nodes with empty disks must not serve. Once the
+/// disks are put back, the cluster must recover completely.
 pub(super) fn lose_majority(world: &mut World<'_>) -> Result<(), Stuck> {
     until_whole(world, "the cluster is not whole before two disks are lost")?;
     let survivor = any(world);
@@ -150,7 +149,8 @@ fn cut_metadata(disk: &SimDisk, rng: &Rng) -> String {
     what
 }
 
-/// Turns the last frames of the newest journal file into noise, or one before them.
+/// Overwrites the last frames of the newest journal file with garbage if `is_tail` is set, and otherwise one earlier
+/// frame.
 fn spoil_journal(disk: &SimDisk, rng: &Rng, is_tail: bool) -> String {
     let mut newest = None;
     for path in paths(disk, "journal", ".journal") {
@@ -187,7 +187,7 @@ fn spoil_journal(disk: &SimDisk, rng: &Rng, is_tail: bool) -> String {
             frames.len()
         );
         for at in &frames[spoilt] {
-            // Not the magic, which a frame of an earlier use of the file has too.
+            // The magic stays intact, because a frame left from an earlier use of the file has it too.
             bytes[at + 16..at + 64].fill(0xa5);
         }
     });

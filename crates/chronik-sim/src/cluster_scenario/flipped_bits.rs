@@ -1,6 +1,7 @@
 //! The clients and checks of the cluster scenario, while links between the nodes flip bits under valid TCP checksums.
 //!
-//! Half of the seeds add that scenario's faults, so that elections, truncations and catch-ups cross such links too.
+//! Half of the seeds add the cluster scenario's faults, so that elections, truncations and catch-ups also use the
+//! faulty links.
 
 use chronik_io::net::faults::{self, Faults, LinkFault};
 use chronik_types::ChronikVersion;
@@ -40,7 +41,8 @@ fn flip_bits(world: &mut World<'_>) -> Result<(), Stuck> {
         .map(|machine| world.sim.lookup(machine.name))
         .collect();
     let has_other_faults = coin(&world.rng);
-    // The other faults wait for repairs and restarts, which need links that mostly work.
+    // Flips are rarer when there are other faults, because those wait for repairs and restarts, which need links that
+    // mostly work.
     let one_in = if has_other_faults { 100 } else { 10 } * (1 + world.rng.below(4));
     let mut links = Vec::new();
     for from in &hosts {

@@ -2,10 +2,10 @@
 //! and partition leaders fail.
 //!
 //! ```text
-//! form ─► clients at work, fault after fault ─► healed ─► the groups settle ─► replicas are compared
+//! form ─► clients at work, fault after fault ─► all faults end ─► the groups settle ─► replicas are compared
 //! ```
-//! Checked: a partition has one owner and a stable group owns all (I10), the share group neither repeats
-//! nor skips a record (I16) and finishes all (I12), and the replicas are equal (I2).
+//! Checked: a partition has one owner and a stable group owns all partitions (I10), the share group neither repeats
+//! nor skips a record (I16) and finishes all records (I12), and the replicas are equal (I2).
 //! Absent: cluster operations, and faults that destroy data.
 
 use std::sync::atomic::Ordering;
@@ -23,7 +23,7 @@ use crate::settings::Settings;
 use crate::trouble::{Trouble, coin, millis, pick};
 use crate::world::{Link, Stuck, World};
 
-/// The host of all members. One host makes a step cheaper.
+/// The host of all members. A single host makes each simulation step cheaper.
 const MEMBERS: &str = "members";
 const BROKER_SESSION_MS: u64 = 1000;
 const KINDS: [Kind; 6] = [
@@ -38,13 +38,13 @@ const KINDS: [Kind; 6] = [
 const CONFIRMATIONS_BEFORE_FAULT: usize = 10;
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Runs a seed to its end. With `only`, all faults are of that kind and the limits are not drawn.
+/// Runs a seed to its end. With `only`, all faults are of that kind and the settings are fixed.
 #[must_use]
 pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     let mut settings = only.map_or_else(|| Settings::draw(seed), |_| Settings::FIXED);
     settings.broker_session_ms = Some(BROKER_SESSION_MS);
     settings.batch_bytes_max = None;
-    // The producer retries only while its state cannot expire.
+    // Producer expiry is turned off, because the writer retries only if its producer state cannot expire.
     settings.producer_expiration_ms = None;
     let plan = Plan {
         seed,
@@ -92,7 +92,8 @@ fn start(world: &mut World<'_>, clients: &Clients) -> Result<GroupClients, Stuck
     Ok(groups)
 }
 
-/// A cluster that is still recovering from the last fault has no deliveries to disturb.
+/// Waits until records are being delivered, because a cluster that is still recovering from the last fault has no
+/// deliveries to disturb.
 fn until_records_flow(world: &mut World<'_>, groups: &GroupClients) -> Result<(), Stuck> {
     let confirmations = || groups.observed().deliveries.confirmations();
     let target = confirmations() + CONFIRMATIONS_BEFORE_FAULT;
@@ -141,7 +142,7 @@ fn strike(world: &mut World<'_>, groups: &GroupClients, only: Option<Kind>) -> R
     fault.strike(world)
 }
 
-/// A partition's leader on the machine that has neither the controller nor the coordinator.
+/// Returns a machine that leads a partition and hosts neither the controller nor the coordinator.
 fn third_leader(world: &World<'_>, coordinator: usize) -> Option<usize> {
     let others = [coordinator, controller(world)];
     let partitions = world.watch.newest()?.topic(TOPIC)?.partitions();
@@ -171,9 +172,10 @@ fn finish(world: &mut World<'_>, clients: &Clients, groups: &GroupClients) -> Re
     world.note("no more trouble");
     world.until("power cuts do not end", World::is_powered)?;
     world.until_ready()?;
-    // A replaced leader whose connection to the controller still hangs would report an old log end.
+    // The cluster must be healthy first, because a deposed leader whose connection to the controller still hangs would
+    // report a stale log end offset.
     world.until("not all partitions are in sync again", is_whole)?;
-    // Records that members abandon from now on come back only when their locks expire.
+    // Records that members abandon from now on are redelivered only when their locks expire.
     until_records_flow(world, groups)?;
     clients.stopping.store(true, Ordering::Relaxed);
     world.until_clients_end("the clients do not end")?;

@@ -1,7 +1,7 @@
-//! What compaction has left of each key, replica by replica.
+//! Checks the last record of each key on every replica of the compacted topic.
 //!
-//! I11: the last record that was acknowledged is there, or a later one; never an older one alone. I2:
-//! the last record of a key is the same on all replicas, though each is compacted at its own time.
+//! I11: a replica has the last acknowledged record of a key or a later one, never only an older one. I2: the last
+//! record of a key is the same on all replicas, although each replica is compacted on its own schedule.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ fn last_records(log: &PartitionLog) -> Result<LastRecords, String> {
     Ok(last)
 }
 
-/// What is wrong with the last records on the replicas, in words.
+/// Compares the replicas' last records with the acknowledged ones and with each other, and describes each violation.
 fn judge(acknowledged: &LastRecords, replicas: &[LastRecords]) -> Vec<String> {
     let mut wrong = Vec::new();
     for (at, found) in replicas.iter().enumerate() {

@@ -5,7 +5,8 @@
 //!                                              └─ at any time ─────► force ───┘
 //! ```
 //! A promotion crashes after its first step, is run again and crashes after its second, and so on. Every third seed
-//! forces it. Checked: I19 (`crate::clients::MigrationClients`). Absent: cluster operations, and `migrate back`.
+//! forces the promotion. Checked: I19 (`crate::clients::MigrationClients`). Absent: cluster operations, and `migrate
+//! back`.
 
 use tracing::Level;
 
@@ -19,10 +20,10 @@ use crate::target_cluster::{MIGRATOR, TargetCluster};
 use crate::trouble::coin;
 use crate::world::{Stuck, World};
 
-/// Far more runs than a promotion has steps.
+/// The limit on promotion runs, which is far above the number of steps in a promotion.
 const RUNS_MAX: u64 = 2_000;
 
-/// Runs a seed to its end. With `only`, all faults are of that kind and the limits are not drawn.
+/// Runs a seed to its end. With `only`, all faults are of that kind and the settings are fixed.
 #[must_use]
 pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     let shape = Shape::FIXED;

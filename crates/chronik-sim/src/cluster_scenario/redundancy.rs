@@ -1,8 +1,8 @@
-//! Which faults and operations the cluster promises to survive, as its size changes.
+//! Decides which faults and operations the cluster must survive, as its size changes.
 //!
-//! A machine is *impaired* while it is dead for good, or while the metadata does not yet have its new
-//! directory. At most one machine is impaired at a time, and only while two other voters are sure to
-//! keep their votes. A disk loses data only while every partition has two replicas or more.
+//! A machine is *impaired* while it is permanently down, or while the metadata does not yet have its new directory. At
+//! most one machine is impaired at a time, and only while two other nodes are certain to remain voters. A disk loses
+//! data only while every partition has two replicas or more.
 
 use std::collections::BTreeSet;
 
@@ -14,15 +14,15 @@ use crate::machine::{node_at, place};
 use crate::operation::Operations;
 use crate::world::World;
 
-/// The quorum keeps a majority beside one impaired voter with this many others.
+/// The number of healthy voters that the quorum needs to keep a majority while one voter is impaired.
 const HEALTHY_VOTERS_MIN: usize = 2;
 
-/// Whether the node of a machine may be killed for good, or lose its directory.
+/// Whether a machine's node may be killed permanently, or lose its directory.
 pub(super) fn may_impair(world: &World<'_>, operations: &Operations, at: usize) -> bool {
     impaired(world).iter().all(|other| *other == at) && has_majority(world, operations, &[at])
 }
 
-/// Whether the node of a machine may be asked to give up its vote.
+/// Whether a machine's node may be removed from the voters.
 pub(super) fn may_take_vote(world: &World<'_>, operations: &Operations, at: usize) -> bool {
     let mut absent = impaired(world);
     if absent.is_empty() {
@@ -32,7 +32,7 @@ pub(super) fn may_take_vote(world: &World<'_>, operations: &Operations, at: usiz
     has_majority(world, operations, &absent)
 }
 
-/// Whether every partition has another replica, now and after its move.
+/// Whether every partition has more than one replica, both now and after its planned move.
 pub(super) fn is_replicated(image: &MetadataImage) -> bool {
     image.topics().all(|topic| {
         topic.partitions().all(|(id, state)| {
@@ -42,7 +42,7 @@ pub(super) fn is_replicated(image: &MetadataImage) -> bool {
     })
 }
 
-/// The machines whose nodes vote, as all running nodes agree, and are not about to lose their votes.
+/// Returns the machines that all running nodes see as voters, and that are not about to be removed from the voters.
 pub(super) fn lasting_voters(world: &World<'_>, operations: &Operations) -> BTreeSet<usize> {
     let views: Vec<_> = inspectors(world).iter().map(Inspector::voters).collect();
     let (Some(image), Some(first)) = (world.watch.newest(), views.first()) else {
@@ -63,7 +63,7 @@ fn has_majority(world: &World<'_>, operations: &Operations, absent: &[usize]) ->
     voters.iter().filter(|at| !absent.contains(at)).count() >= HEALTHY_VOTERS_MIN
 }
 
-/// The machine whose node is registered, but dead for good.
+/// Returns the machine whose node is registered but permanently down.
 pub(super) fn dead(world: &World<'_>) -> Option<usize> {
     let registered = world.watch.newest()?.brokers();
     let mut machines = registered.map(|broker| place(broker.node));
@@ -76,7 +76,7 @@ fn impaired(world: &World<'_>) -> Vec<usize> {
     unknown.chain(dead(world)).collect()
 }
 
-/// Whether the registration and the vote of a machine's node, if any, are those of its present directory.
+/// Whether the registration of a machine's node, and its voter entry if it has one, name the node's current directory.
 pub(super) fn is_directory_known(world: &World<'_>, at: usize) -> bool {
     let machine = &world.machines[at];
     if machine.disk_changes == 0 && !machine.had_double {

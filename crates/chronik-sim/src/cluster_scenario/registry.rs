@@ -2,7 +2,7 @@
 //! of `_schemas` and the controller fail.
 //!
 //! ```text
-//! form ─► clients at work, fault after fault ─► healed ─► all ids are read ─► replicas are compared
+//! form ─► clients at work, fault after fault ─► all faults end ─► all ids are read ─► replicas are compared
 //! ```
 //! Checked: an acknowledged id is never lost, given to another schema or reported as missing (I17),
 //! registrations succeed again (I12), and the replicas are equal (I2).
@@ -25,10 +25,10 @@ use crate::world::{Stuck, World};
 
 const BROKER_SESSION_MS: u64 = 1000;
 const KINDS: [Kind; 3] = [Kind::Power, Kind::Cut, Kind::Stall];
-/// New ids before each fault, and after the last one.
+/// The number of new ids to wait for before each fault, and after the last one.
 const IDS_BETWEEN_FAULTS: usize = 5;
 
-/// Runs a seed to its end. With `only`, all faults are of that kind and the limits are not drawn.
+/// Runs a seed to its end. With `only`, all faults are of that kind and the settings are fixed.
 #[must_use]
 pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     let mut settings = only.map_or_else(|| Settings::draw(seed), |_| Settings::FIXED);
@@ -99,7 +99,7 @@ fn strike(world: &mut World<'_>, only: Option<Kind>) -> Result<(), Stuck> {
         _ => Fault::draw(world, only.or_else(|| pick(&world.rng, &KINDS))),
     };
     match fault {
-        // The clients have no host of their own.
+        // A fault that makes a client host unreachable is skipped, because these clients have no host of their own.
         None
         | Some(Fault::Machine {
             trouble: Trouble::Unreachable { .. },

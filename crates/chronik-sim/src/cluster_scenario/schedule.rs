@@ -1,11 +1,11 @@
 //! Draws cluster operations from the seed and runs them in the middle of the faults.
 //!
 //! ```text
-//! for each fault: is it within the promises? ─► operations are queued with a delay ─► the fault strikes
+//! for each fault: must the cluster survive it? ─► operations are queued with a delay ─► the fault is injected
 //! at the end:     upgrade ─► all operations complete ─► rebalance ─► topics are even
 //! ```
-//! Where an operation stalls by design, the schedule acts as the documentation tells an operator to: it
-//! starts a dead node that has the only complete replica, and cancels a drain that too few nodes remain for.
+//! If an operation stalls by design, the schedule follows the documentation's advice for operators: it starts a dead
+//! node that has the only complete replica, and cancels a drain for which too few nodes remain.
 //! Absent: two versions of the program; a cluster at level 1 runs the same code.
 
 use std::sync::Arc;
@@ -26,10 +26,12 @@ use crate::world::{Stuck, World};
 
 const RATE: &str = "chronik.moves.bytes.per.second";
 const CONCURRENCY: &str = "chronik.moves.concurrent.max";
-/// Node settings. The lowest rate is below that of the writers, so moves last until it is raised.
+/// The move rates with which nodes start. The lowest is below the writers' rate, so moves do not finish until it is
+/// raised.
 const RATES: [&str; 4] = ["131072", "1048576", "4194304", "52428800"];
 const CONCURRENCIES: [&str; 3] = ["1", "2", "32"];
-/// Live changes. None is slow enough to keep a move from completing, because it may arrive late.
+/// The settings that may change at run time. None of them is slow enough to keep a move from completing, because a
+/// change may take effect late.
 const CHANGES: [(&str, &str); 4] = [
     (RATE, "0"),
     (RATE, "8388608"),
@@ -37,11 +39,11 @@ const CHANGES: [(&str, &str); 4] = [
     (CONCURRENCY, "8"),
 ];
 
-/// How a seed's cluster begins.
+/// The initial size and feature level of a seed's cluster, and whether the seed has operations.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape {
     pub(super) has_operations: bool,
-    /// Including those that join later.
+    /// The number of machines, including those that join later.
     pub(super) machines: usize,
     pub(super) initial_level: ChronikVersion,
 }
@@ -74,19 +76,19 @@ impl Shape {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Allowed {
     Nothing,
-    /// Those that leave the nodes and the voters as they are.
+    /// Only the operations that change neither the set of nodes nor the voters.
     Moves,
     Everything,
 }
 
 pub(super) struct Schedule {
     operations: Operations,
-    /// With 1, no disk loses data in this run.
+    /// The lowest replication factor that operations may set. If it is 1, no disk loses data in this run.
     replication_factor_min: i16,
 }
 
 impl Schedule {
-    /// Gives the nodes their limits for moves; before any of them starts.
+    /// Sets the nodes' limits for replica moves. The caller must not have started any node yet.
     pub(super) fn new(world: &World<'_>, clients: &Clients) -> Self {
         let rate = pick(&world.rng, &RATES).unwrap_or_default();
         let concurrency = pick(&world.rng, &CONCURRENCIES).unwrap_or_default();
@@ -133,11 +135,12 @@ impl Schedule {
         Ok(())
     }
 
-    /// Strikes with operations under way. A fault beyond the cluster's promises is left out.
+    /// Injects a fault while operations are in progress. A fault that the cluster is not guaranteed to survive is
+    /// skipped.
     fn strike(&self, world: &mut World<'_>, fault: Option<Fault>) -> Result<(), Stuck> {
         let mut fault = fault.filter(|fault| self.is_survivable(world, fault));
         if matches!(fault, Some(Fault::Majority | Fault::Damage { .. })) {
-            // These begin and end with a healthy cluster.
+            // The operations must complete first, because these faults begin and end with a healthy cluster.
             self.complete(world)?;
             fault = fault.filter(|fault| self.is_survivable(world, fault));
         }
@@ -169,13 +172,13 @@ impl Schedule {
                 && redundancy::may_impair(world, &self.operations, at)
         };
         match *fault {
-            // The repair of a segment needs level 2.
+            // The repair of a segment needs feature level 2.
             Fault::Damage {
                 damage: Damage::FlippedBytes,
                 ..
             } if !is_upgraded(world) => false,
             Fault::Loss { at } | Fault::Damage { at, .. } => may_destroy(at),
-            // The second process would join in the place of a node that is removed meanwhile.
+            // If the node were removed meanwhile, the duplicate process would join in its place.
             Fault::Double { at, .. } => may_destroy(at) && !world.machines[at].may_be_removed,
             Fault::Majority => {
                 let voters = Vec::from_iter(redundancy::lasting_voters(world, &self.operations));
@@ -258,8 +261,8 @@ impl Schedule {
         Operation::Reassign(topic, partition, nodes)
     }
 
-    /// Often removes the reasons for a refusal first: it speeds up other moves, and lowers replication
-    /// factors.
+    /// Returns a job for the operation. The job often starts by removing the reasons for a refusal: it speeds up other
+    /// moves and lowers replication factors.
     fn with_preparation(&self, world: &World<'_>, operation: Operation) -> Vec<Operation> {
         let image = newest(world);
         let remaining = taking_replicas(&image).filter(|node| Some(*node) != operation.node());
@@ -312,7 +315,8 @@ impl Schedule {
         }
     }
 
-    /// After the last fault.
+    /// Runs after the last fault: upgrades the cluster, completes all operations, and checks that a rebalance evens out
+    /// the topics.
     fn finish(&self, world: &mut World<'_>) -> Result<(), Stuck> {
         if !is_upgraded(world) {
             self.require(world, Operation::Upgrade)?;
@@ -412,7 +416,7 @@ fn remedy(world: &World<'_>) -> Option<Remedy> {
     too_wide.map(|_| Remedy::Undrain(node))
 }
 
-/// Starts a machine that is not part of the cluster, with an empty disk. Whether there was one.
+/// Starts a machine that is not part of the cluster, with an empty disk. Returns `false` if there is no such machine.
 fn join(world: &mut World<'_>) -> bool {
     let image = newest(world);
     let is_free = |at: &usize| !world.roster.contains(*at) && image.broker(node_at(*at)).is_none();
@@ -446,7 +450,7 @@ fn taking_replicas(image: &MetadataImage) -> impl Iterator<Item = NodeId> {
     nodes.filter(|node| image.node_intent(*node).takes_replicas())
 }
 
-/// The user topics with a partition that is to have more replicas than this.
+/// Returns the user topics with a partition whose target replica set is larger than `replicas`.
 fn wider_than(image: &MetadataImage, replicas: usize) -> impl Iterator<Item = &TopicImage> {
     image.topics().filter(move |topic| {
         let mut partitions = topic.partitions();

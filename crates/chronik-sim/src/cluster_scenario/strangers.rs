@@ -1,9 +1,9 @@
-//! Strangers: they call at the address for nodes, or claim on the clients' listener to be a broker.
+//! Unauthenticated peers, which connect to the internal listener or claim to be a broker on the client listener.
 //!
-//! A stranger knows what the metadata says, as somebody may who reads along, and not the cluster's
-//! secret. Nothing may come of its calls. Whether it has moved a high watermark, an in-sync set or a
-//! follower, the comparisons of `watch` tell; that it is answered where it may not be is a violation here.
-//! Absent: a node of another cluster that has the same secret.
+//! Like an eavesdropper, such a peer knows the cluster's metadata but not its secret. Its requests must have no effect.
+//! The checks in `watch` detect whether it has changed a high watermark, an ISR or a follower. This module reports a
+//! violation if the peer gets a response that it must not get. Absent: a node of another cluster that has the same
+//! secret.
 
 mod claims;
 
@@ -26,7 +26,7 @@ use crate::recorder::Recorder;
 use crate::trouble::coin;
 use crate::world::World;
 
-/// Where they call from. Each has a host of its own, and a run has no more blows than these.
+/// The hosts of the peers. Each peer needs its own host, and a run has no more faults than there are hosts.
 const HOSTS: [&str; 10] = [
     "stranger-1",
     "stranger-2",
@@ -39,20 +39,20 @@ const HOSTS: [&str; 10] = [
     "stranger-9",
     "stranger-10",
 ];
-/// How long a stranger waits for anything.
+/// The timeout of each of a peer's connection attempts and requests.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// How Kafka's clients begin: ApiVersions.
+/// An ApiVersions request, which Kafka clients send first.
 const API_VERSIONS: &[u8] = b"\0\0\0\x0a\0\x12\0\0\0\0\0\x07\xff\xff";
 const HTTP: &[u8] = b"GET / HTTP/1.1\r\n\r\n";
 
-/// Of the first words between nodes (`internal/hello` of the server).
+/// The version of the handshake between nodes (`peer/handshake.rs` in the server).
 const HELLO_VERSION: u8 = 1;
 const PROOF_BYTES: usize = 32;
-/// A request between nodes that needs no body, and is answered on most connections.
+/// An internal request that needs no body, and that a node serves on most channels.
 const DESCRIBE_QUORUM: u16 = 10_110;
 
-/// Somebody begins to call at a machine, and goes on for a while.
+/// Starts an unauthenticated peer that keeps connecting to a machine for `lasts`.
 pub(super) fn call_at(world: &mut World<'_>, at: usize, lasts: Duration) {
     let nodes = inspectors(world);
     let images = nodes.iter().filter_map(Inspector::image);
@@ -72,15 +72,15 @@ pub(super) fn call_at(world: &mut World<'_>, at: usize, lasts: Duration) {
 struct Stranger {
     recorder: Recorder,
     rng: Rng,
-    /// The host at which it calls.
+    /// The host to which the peer connects.
     node: &'static str,
-    /// What it knows of the cluster.
+    /// The cluster metadata that the peer knows.
     image: Arc<MetadataImage>,
 }
 
 impl Stranger {
     async fn call(self, lasts: Duration) -> turmoil::Result {
-        // These never say a word, and keep their places until the node has waited long enough.
+        // These connections never send anything, and occupy connection slots until the node times them out.
         let mut silent: Vec<TcpStream> = Vec::new();
         let end = now() + lasts;
         while now() < end
@@ -99,27 +99,27 @@ impl Stranger {
         Ok(())
     }
 
-    /// Whom it claims to be.
+    /// Picks the broker that the peer claims to be.
     fn some_broker(&self) -> Option<&BrokerRegistration> {
         let count = self.image.brokers().count() as u64;
         let at = usize::try_from(self.rng.below(count)).unwrap_or(0);
         self.image.brokers().nth(at)
     }
 
-    /// Connects to the address for nodes.
+    /// Connects to the internal listener.
     async fn connect(&self) -> Option<TcpStream> {
         let address = format!("{}:9192", self.node);
         let connected = timeout(PATIENCE, net::connect(&address)).await;
         connected.ok()?.ok()
     }
 
-    /// Other protocols, and noise.
+    /// Sends a request of another protocol, or random bytes.
     async fn talk_nonsense(&self) {
         let words = match self.rng.below(4) {
             0 => HTTP.to_vec(),
             1 => API_VERSIONS.to_vec(),
             2 => self.noise(),
-            // With an honest length it is read to its end.
+            // With a correct length prefix, the node reads the random bytes to their end.
             _ => frame(|frame| frame.bytes.extend(self.noise())),
         };
         if let Some(socket) = self.connect().await {
@@ -134,17 +134,18 @@ impl Stranger {
             .collect()
     }
 
-    /// Goes away in the middle of a hello.
+    /// Disconnects in the middle of a handshake.
     async fn hang_up_early(&self, broker: &BrokerRegistration) {
         let hello = self.hello(broker);
         let said = usize::try_from(self.rng.below(hello.len() as u64)).unwrap_or(0);
         if let Some(mut socket) = self.connect().await {
-            // The node may be gone as well.
+            // An error is ignored, because the node may be down.
             let _ = socket.write_all(&hello[..said]).await;
         }
     }
 
-    /// Says hello as a node, and gives back the proof that it is answered with: it has no other.
+    /// Sends a handshake as a node. The peer cannot compute a proof without the secret, so it echoes the node's own
+    /// proof.
     async fn claim_to_be(&self, broker: &BrokerRegistration) {
         let Some(mut socket) = self.connect().await else {
             return;
@@ -156,7 +157,7 @@ impl Stranger {
         };
         let proof = &answer[answer.len().saturating_sub(PROOF_BYTES)..];
         let mut words = frame(|frame| frame.bytes.extend_from_slice(proof));
-        // Whoever is taken for a node is answered.
+        // If the node had accepted the proof, it would respond to this request.
         words.extend(frame(|request| {
             request.u16(DESCRIBE_QUORUM);
             request.u32(1);
@@ -164,7 +165,7 @@ impl Stranger {
         self.say(socket, &words).await;
     }
 
-    /// A whole hello, in which the directory, the cluster and the node that is meant may be wrong.
+    /// Builds a complete handshake, in which the directory id, the cluster id and the target node may be wrong.
     fn hello(&self, broker: &BrokerRegistration) -> Vec<u8> {
         let class = u8::try_from(self.rng.below(6)).unwrap_or(0);
         let cluster = match self.rng.below(4) {
@@ -179,7 +180,7 @@ impl Stranger {
                 false => DirectoryId::new(self.rng.uuid()),
             },
         };
-        // -1 is anybody.
+        // A target of -1 matches any node.
         let meant = match coin(&self.rng) {
             true => -1,
             false => i32::try_from(self.rng.below(4)).unwrap_or(0),
@@ -194,9 +195,9 @@ impl Stranger {
         })
     }
 
-    /// Says something that no node says, after which nothing may come back.
+    /// Sends bytes that no real node would send, and reports a violation if a response arrives.
     async fn say(&self, mut socket: TcpStream, words: &[u8]) {
-        // Whoever has heard enough closes, and then this fails.
+        // The write may fail, because the node closes the connection as soon as it rejects the input.
         let _ = socket.write_all(words).await;
         let mut answer = [0; 64];
         let heard = timeout(PATIENCE, socket.read(&mut answer)).await;
@@ -214,14 +215,14 @@ fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
-/// A length, and what is written.
+/// Builds a frame: a length prefix, followed by the bytes that `write` writes.
 fn frame(write: impl FnOnce(&mut Writer)) -> Vec<u8> {
     let mut frame = Writer::default();
     frame.sized(write);
     frame.bytes
 }
 
-/// Sends a hello and reads the frame that answers it.
+/// Sends a handshake and reads the response frame.
 async fn exchange(socket: &mut TcpStream, hello: &[u8]) -> io::Result<Vec<u8>> {
     socket.write_all(hello).await?;
     let length = socket.read_u32().await?;

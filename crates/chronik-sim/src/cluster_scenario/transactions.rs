@@ -1,11 +1,11 @@
-//! The cluster of [`super`] with transactional clients of both protocols, under its faults and under
-//! faults that aim at transactions. A quarter of the seeds also have cluster operations.
+//! The cluster of [`super`] with transactional clients of both protocols, under the usual faults and under faults that
+//! target transactions. A quarter of the seeds also have cluster operations.
 //!
 //! ```text
-//! form ─► topics ─► clients at work, fault after fault ─► healed ─► a commit in each protocol
+//! form ─► topics ─► clients at work, fault after fault ─► all faults end ─► a commit in each protocol
 //!      ─► last stable offsets catch up ─► everything is read ─► replicas are compared ─► the checker
 //! ```
-//! Checked beside the history (I8, I9): no replica keeps an open transaction, and all replicas have the
+//! Checked in addition to the history (I8, I9): no replica keeps an open transaction, and all replicas have the
 //! same batches and the same aborted transactions. Absent: the removal of markers (`absences`).
 
 mod faults;
@@ -30,12 +30,12 @@ use crate::settings::Settings;
 use crate::trouble::{coin, millis};
 use crate::world::{Stuck, World};
 
-/// Producer ids are exhausted after two transactions of the second protocol.
+/// With this first epoch, a producer id runs out of epochs after two transactions of protocol 2.
 const LATE_EPOCH: ProducerEpoch = ProducerEpoch::new(32765);
 /// How long a replica may keep a transaction open after the clients have ended.
 const OPEN_TRANSACTION_MAX: Duration = Duration::from_secs(10);
 
-/// Runs a seed to its end. With `only`, all faults are of that kind and the limits are not drawn.
+/// Runs a seed to its end. With `only`, all faults are of that kind and the settings are fixed.
 #[must_use]
 pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     let shape = match only {
@@ -89,7 +89,7 @@ pub(super) fn all(
     finish(world, clients, &transactional)
 }
 
-/// Draws the coordinator's settings; before any node starts.
+/// Draws the coordinator's settings. The caller must not have started any node yet.
 fn configure(world: &World<'_>) {
     let shards = if coin(&world.rng) { "1" } else { "2" };
     let mut settings = vec![("transaction.state.log.num.partitions", shards)];
@@ -114,7 +114,7 @@ fn configure(world: &World<'_>) {
     }
 }
 
-/// The hosts have the names that `Trouble::Unreachable` draws.
+/// Starts the nodes and the clients. The clients' hosts have the names that `Trouble::Unreachable` draws from.
 fn start(world: &mut World<'_>, clients: &Clients) -> Result<TransactionClients, Stuck> {
     let session = u64::try_from(world.plan.session().as_millis()).unwrap_or(0);
     world.outage_max = session * 3 / 2;
@@ -162,7 +162,8 @@ fn finish(
     Ok(())
 }
 
-/// After the clients have ended: a transaction that stays open on a replica is a violation.
+/// Waits for all transactions to end once the clients have stopped. A transaction that stays open on a replica is a
+/// violation.
 pub(super) fn until_transactions_end(world: &mut World<'_>) -> Result<(), Stuck> {
     let deadline = world.sim.elapsed() + OPEN_TRANSACTION_MAX;
     while !open_transactions(world).is_empty() && world.sim.elapsed() < deadline {
@@ -174,7 +175,7 @@ pub(super) fn until_transactions_end(world: &mut World<'_>) -> Result<(), Stuck>
     Ok(())
 }
 
-/// The replicas that have an open transaction, in words.
+/// Describes each replica that has an open transaction.
 fn open_transactions(world: &World<'_>) -> Vec<String> {
     let all = replicas(world).into_iter().flatten();
     all.filter_map(|replica| {
@@ -195,11 +196,12 @@ fn compare(replicas: &[Replica]) -> Result<(), String> {
         let records = replicas
             .iter()
             .map(|one| compacted::records(&one.log, start));
-        // Each replica removes aborted records at its own time, so only differences count.
+        // Each replica removes aborted records on its own schedule, so a missing record is allowed and only differing
+        // records count.
         return compacted::judge(&records.collect::<Result<Vec<_>, _>>()?, &[], true);
     }
     by_bytes(replicas, start)?;
-    // A replica that began in the middle of a transaction does not know its first offset.
+    // A replica whose log starts in the middle of a transaction does not know that transaction's first offset.
     if start > Offset::ZERO {
         return Ok(());
     }

@@ -9,7 +9,7 @@ use crate::cluster::Elastic;
 use crate::load::connect;
 use crate::{Failure, Outcome};
 
-/// Adds the row for a cluster that has just been rebalanced. Internal topics count too.
+/// Adds a report row on the replica balance of a cluster that has just been rebalanced. Internal topics count too.
 pub(super) async fn judge(cluster: &Elastic<'_>, outcome: &mut Outcome) -> Result<(), Failure> {
     let client = connect(&cluster.bootstrap()).await?;
     let controller = cluster.node(client.describe_quorum().await?.leader.get())?;
@@ -33,7 +33,7 @@ pub(super) async fn judge(cluster: &Elastic<'_>, outcome: &mut Outcome) -> Resul
     Ok(())
 }
 
-/// A topic's replicas on each of the nodes.
+/// Returns the number of the topic's replicas on each node.
 fn counts(topic: &ReplicatedTopic, nodes: &[i32]) -> Vec<usize> {
     let on = |node: &i32| {
         let replicas = topic.partitions.values().flat_map(|p| &p.replicas);

@@ -1,4 +1,4 @@
-//! A thousand partitions with three replicas each, made by one request.
+//! Measures the creation of a thousand partitions with three replicas each by a single request.
 
 use std::time::{Duration, Instant};
 
@@ -50,7 +50,8 @@ async fn thousand(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Makes a topic and deletes it: how long until it was made, and until it was whole.
+/// Creates a topic and deletes it. Returns the time until the creation succeeded, and the time until all replicas were
+/// in sync.
 async fn once(
     cluster: &Cluster,
     topic: &str,

@@ -1,7 +1,7 @@
-//! Brokers, topics and leaders are the same from every node, a second after the last change.
+//! Checks that all nodes report the same brokers, topics and leaders one second after the last change.
 //!
-//! All nodes are asked 50 times a second while topics come and go and nodes are killed, stopped and
-//! started. The second begins when that is done, so a node that lags behind the others cannot hide.
+//! All nodes are polled 50 times a second while topics are created and deleted and nodes are killed, stopped and
+//! started. The second counts from the end of each action, so a node that lags behind the others is detected.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::load::connect;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
 
-/// How long nothing is done to the nodes, so that samples count.
+/// How long the cluster is left undisturbed after each change, so that some samples fall after the first second.
 const QUIET: Duration = Duration::from_millis(1500);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -47,7 +47,7 @@ async fn views(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Watches over all nodes while one of them and a topic come and go.
+/// Polls all nodes while one node is killed, stopped and restarted, and a topic is created and deleted.
 async fn watch_round(cluster: &mut Cluster, round: usize, size: Size) -> Result<Watched, Failure> {
     let phase = watch::Sender::new(Phase::Busy);
     let addresses = NODES.map(|id| cluster.address(id).to_owned()).to_vec();
@@ -55,7 +55,8 @@ async fn watch_round(cluster: &mut Cluster, round: usize, size: Size) -> Result<
     let id = NODES[round % NODES.len()];
     let quiet = async || {
         let since = Instant::now();
-        // The short form shares the machine: there the second begins anew with whatever a node tells.
+        // The short form shares the machine with other work, so there the second restarts whenever any node's metadata
+        // changes.
         phase.send_replace(size.pick(Phase::Quiet { since }, Phase::Busy));
         tokio::time::sleep(QUIET).await;
         phase.send_replace(Phase::Busy);
@@ -66,7 +67,7 @@ async fn watch_round(cluster: &mut Cluster, round: usize, size: Size) -> Result<
     watched.map_err(|e| Failure::new(format!("the watch died: {e}")))
 }
 
-/// One change of each kind, with quiet after each.
+/// Makes one change of each kind, and waits for a quiet period after each.
 async fn change(
     cluster: &mut Cluster,
     topic: &str,

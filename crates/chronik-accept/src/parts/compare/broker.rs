@@ -1,8 +1,8 @@
-//! The two brokers of a comparison, one of them running at a time.
+//! The two brokers of a comparison. Only one of them runs at a time.
 //!
-//! Both stay up for the whole comparison, pinned to core 0, because a virtual machine of Java
-//! wants 20 million records before it is itself; the one that is not measured is stopped with
-//! SIGSTOP, so it takes no processor time and keeps what it has learnt.
+//! Both processes stay up for the whole comparison, pinned to core 0, because the JVM needs 20 million records to reach
+//! its full speed. The broker that is not being measured is stopped with SIGSTOP, so it uses no CPU time and keeps its
+//! JIT-compiled code.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,20 +17,20 @@ use crate::load::in_time;
 use crate::setup::block_on;
 use crate::{Setup, kafka};
 
-/// The core of a broker, and the one of its client.
+/// The CPU cores to which the broker and its client are pinned.
 pub(super) const BROKER_CORE: &str = "0";
 pub(super) const CLIENT_CORE: &str = "1";
 
-/// What differs from Kafka's defaults. A stopped node must not lose its session, and files of
-/// deleted topics must be gone before the next run; neither takes part in a run. A new group
-/// waits less for its members, which shortens the time between two runs.
+/// The settings that differ from Kafka's defaults. A paused node must not lose its session, and the files of deleted
+/// topics must be gone before the next run. Neither setting affects a measurement. A new group waits less long for its
+/// members, which shortens the time between two runs.
 const KAFKA_SET: [&str; 3] = [
     "broker.session.timeout.ms=86400000",
     "log.segment.delete.delay.ms=100",
     "group.initial.rebalance.delay.ms=500",
 ];
 
-/// What differs from Chronik's: the same for a new group.
+/// The settings that differ from Chronik's defaults: a new group has the same rebalance delay as in Kafka.
 const CHRONIK_SET: [(&str, &str); 1] = [("group.initial.rebalance.delay.ms", "500")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,10 +51,10 @@ impl System {
 pub(super) struct Broker {
     pub(super) system: System,
     pub(super) node: Node,
-    /// How it differs from its defaults, for the page.
+    /// The broker's non-default settings, for the report page.
     pub(super) flags: String,
     data_dir: PathBuf,
-    /// The plaintext listener, Kafka's controller, and the TLS listener.
+    /// The ports of the plaintext listener, Kafka's controller and the TLS listener.
     ports: Vec<Reserved>,
 }
 
@@ -67,7 +67,7 @@ fn prepared(mut launcher: Launcher, system: System, logs: &Path, is_pinned: bool
     launcher
 }
 
-/// A command on the clients' core.
+/// Returns a command that is pinned to the clients' core.
 pub(super) fn on_client_core(program: &Path) -> Command {
     let mut pinned = supervised("taskset");
     pinned.args(["-c", CLIENT_CORE]).arg(program);
@@ -75,7 +75,7 @@ pub(super) fn on_client_core(program: &Path) -> Command {
 }
 
 impl Broker {
-    /// The node with its defaults, but for `CHRONIK_SET`, on an empty directory below `dir`.
+    /// Starts a Chronik node in an empty directory below `dir`, with default settings except for `CHRONIK_OVERRIDES`.
     pub(super) fn chronik(
         setup: &Setup,
         dir: &Path,
@@ -115,7 +115,7 @@ impl Broker {
         })
     }
 
-    /// One combined node with Kafka's defaults, but for `KAFKA_SET`.
+    /// Starts one combined Kafka node, with default settings except for `KAFKA_OVERRIDES`.
     pub(super) fn kafka(
         setup: &Setup,
         dir: &Path,
@@ -171,7 +171,7 @@ impl Broker {
         self.ports[2].address.to_string()
     }
 
-    /// Where the partitions' folders are.
+    /// The directory that contains the partition directories.
     pub(super) fn data_dir(&self) -> &Path {
         &self.data_dir
     }

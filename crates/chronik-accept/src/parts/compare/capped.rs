@@ -1,6 +1,7 @@
-//! Sustained writes on a capped volume, where throughput follows from the bytes written per byte.
+//! Measures sustained writes on a capped volume, where throughput depends on the write amplification (bytes written per
+//! byte of payload).
 //!
-//! A run counts until its bytes are on the volume, so Kafka's page cache hides nothing.
+//! A run is timed until its data has reached the volume, so Kafka gains nothing from leaving data in the page cache.
 
 use std::path::Path;
 use std::time::Instant;
@@ -14,10 +15,10 @@ use crate::capped_volume::CappedVolume;
 use crate::check::Check;
 use crate::{Outcome, kafka};
 
-/// The bytes written per byte with twenty producers.
+/// The limit on the write amplification with twenty producers.
 pub(super) const WRITTEN: Check = Check::at_most(1.3, 1.25);
 
-/// Records of 1 KiB with `acks=all`.
+/// A workload that writes records of 1 KiB with `acks=all`.
 #[derive(Clone, Copy)]
 pub(super) struct Row {
     pub(super) name: &'static str,
@@ -25,7 +26,7 @@ pub(super) struct Row {
     partitions: &'static str,
     /// librdkafka's flags; `None` for Java's producer.
     pub(super) client: Option<&'static [&'static str]>,
-    /// Of the ratio to Kafka's throughput.
+    /// The check of the ratio of Chronik's throughput to Kafka's.
     speed: Check,
 }
 
@@ -63,7 +64,7 @@ pub(super) const ROWS: [Row; 4] = [
 ];
 
 impl Session<'_> {
-    /// One run of every chosen row. `runner` starts Kafka's tools.
+    /// Runs every selected row once. `runner` starts Kafka's tools.
     pub(super) fn capped(
         &mut self,
         broker: &Broker,
@@ -108,7 +109,8 @@ impl Session<'_> {
     }
 }
 
-/// `write` returns the `bytes` of payload and its `seconds`.
+/// Measures the throughput, write amplification and CPU cost of `write`, which returns JSON with the payload's `bytes`
+/// and the elapsed `seconds`.
 pub(super) fn measure(
     volume: &CappedVolume,
     pid: u32,
@@ -127,7 +129,7 @@ pub(super) fn measure(
     ])
 }
 
-/// The rows of each workload that has run.
+/// Adds the report rows of each workload that has run.
 pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
     for row in ROWS {
         let written = (row.name == TWENTY.name).then_some(WRITTEN);

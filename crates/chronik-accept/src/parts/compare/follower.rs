@@ -1,4 +1,5 @@
-//! Sustained writes whose only follower is on the capped volume. The leader's data is in memory, so it sets no limit.
+//! Measures sustained writes to partitions whose only follower is on the capped volume. The leader's data is in memory,
+//! so the leader is not the bottleneck.
 
 use chronik_client::Connection;
 use chronik_protocol::generated::CreateTopicsRequest;

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use crate::process::{Cpu, MachineTime};
 use crate::{Failure, Setup};
 
-/// Those of `Steady.java`, with the names of their figures.
+/// The percentiles that `Steady.java` reports, with the names of their figures.
 pub(super) const PERCENTILES: [(f64, &str); 7] = [
     (50.0, "p50_ms"),
     (75.0, "p75_ms"),
@@ -62,7 +62,7 @@ impl Clients {
         })
     }
 
-    /// A name that no earlier run has used for its topic and its groups.
+    /// Returns a name that no earlier run has used for its topic and its groups.
     pub(super) fn new_topic(&mut self) -> String {
         self.topics += 1;
         format!("steady-{}", self.topics)
@@ -76,7 +76,7 @@ impl Clients {
         line.map_err(Failure::io("java"))
     }
 
-    /// `brokers` are the processes whose CPU time counts, without that of a JVM's compilers.
+    /// Runs one load. The CPU time is that of the `brokers` processes, excluding a JVM's JIT compiler threads.
     pub(super) fn run(
         &mut self,
         brokers: &[u32],

@@ -14,7 +14,7 @@ const GAP: f64 = 40.0;
 const TOP: f64 = 80.0;
 const BOTTOM: f64 = 280.0;
 
-/// Each point is the median of the runs.
+/// Renders the latency plot. Each point is the median of the runs.
 pub(super) fn latency(runs: &Runs, loads: &[&str], kafka_version: &str) -> String {
     let curve = |load: &str, system| {
         PERCENTILES

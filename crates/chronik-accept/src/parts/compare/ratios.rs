@@ -24,7 +24,7 @@ impl Pairs {
         ratios(&self.chronik, &self.kafka)
     }
 
-    /// Adds a row if the workload has run. The check is of the median ratio.
+    /// Adds a report row if the workload has run. `check` applies to the median ratio.
     pub(in crate::parts) fn report(
         &self,
         outcome: &mut Outcome,
@@ -46,7 +46,7 @@ pub(super) fn ratios(ours: &[f64], theirs: &[f64]) -> Vec<f64> {
     ratios.filter(|ratio| ratio.is_finite()).collect()
 }
 
-/// The median; not a number if nothing was measured, so that no target is met.
+/// Returns the median, or NaN if nothing was measured, so that no target is met.
 pub(super) fn middle(values: &[f64]) -> f64 {
     match values {
         [] => f64::NAN,
@@ -54,7 +54,7 @@ pub(super) fn middle(values: &[f64]) -> f64 {
     }
 }
 
-/// `median [lowest, highest]`, with these decimals.
+/// Formats the values as `median [lowest, highest]`, with this number of decimals.
 pub(super) fn spread(values: &[f64], decimals: usize) -> String {
     let [low, high] = [f64::min, f64::max].map(|pick| values.iter().copied().fold(f64::NAN, pick));
     format!(

@@ -1,4 +1,4 @@
-//! The steady loads on three nodes with three replicas. The cluster that is not measured idles.
+//! Runs the steady loads on three nodes with three replicas. The cluster that is not being measured is idle.
 
 use super::java_clients::Clients;
 use super::secured::Secured;
@@ -10,7 +10,8 @@ use crate::cluster::{Cluster, NODES, System};
 use crate::load::connect;
 use crate::{Failure, Outcome, Setup};
 
-/// A JVM compiles what it has run often, which would take very long at the measured rates.
+/// A faster load for the first warm-up. A JVM compiles only code that has run often, which would take very long at the
+/// measured rates.
 const FIRST_WARMUP: &str = "rate=2000 linger.ms=0 seconds=120";
 
 struct Side {
@@ -45,7 +46,7 @@ impl Side {
         })
     }
 
-    /// `words` replace those of the row.
+    /// Runs one load on a new topic. The arguments in `words` override the row's arguments.
     async fn run(
         &self,
         clients: &mut Clients,

@@ -1,6 +1,7 @@
 //! TLS and SCRAM for the clients of three nodes, and TLS for their replication.
 //!
-//! The plaintext listener stays for the harness. Kafka's controllers also stay on plaintext; they carry no records.
+//! The plaintext listener remains for the test harness. Kafka's controllers also stay on plaintext, because they carry
+//! no records.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -16,12 +17,12 @@ const LOGIN_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginMod
 
 pub(super) struct Secured {
     pki: PathBuf,
-    /// For each node, that of its clients and that of Kafka's replication.
+    /// Two ports for each node: one for its clients and one for Kafka's replication.
     ports: Vec<Reserved>,
 }
 
 impl Secured {
-    /// No node may be running.
+    /// Creates certificates and configures the nodes. The caller must not have started any node yet.
     pub(super) fn configure(
         setup: &Setup,
         system: System,
@@ -93,7 +94,7 @@ impl Secured {
         tools::run(Command::new(setup.chronik()).args(words).arg(file)).map(drop)
     }
 
-    /// For `Steady.java`, which splits its input at spaces but not at tabs.
+    /// Returns the client settings for `Steady.java`, which splits its input at spaces but not at tabs.
     pub(super) fn client_words(&self) -> String {
         format!(
             "bootstrap.servers={} security.protocol=SASL_SSL ssl.truststore.type=PEM ssl.truststore.location={} \

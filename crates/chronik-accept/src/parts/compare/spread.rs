@@ -1,4 +1,5 @@
-//! What a volume's caps add to the latency of a steady load on many partitions, which uses less than half of them.
+//! Measures how much latency a volume's I/O caps add to a steady load on many partitions. The load uses less than half
+//! of what the caps allow.
 
 use std::time::Instant;
 
@@ -15,7 +16,7 @@ use crate::{Failure, Outcome, Setup};
 
 const SIDES: [&str; 2] = ["uncapped", "capped"];
 const P99_TIMES: Check = Check::at_most(1.5, 3.0);
-/// More than a run writes, so that the kernel throttles no append.
+/// The limit on dirty pages. It exceeds what a run writes, so that the kernel throttles no append.
 const DIRTY_BYTES_MAX: u64 = 3000 << 20;
 
 pub(super) fn run(

@@ -20,16 +20,16 @@ pub(super) struct Row {
     pub(super) name: &'static str,
     title: &'static str,
     pub(super) partitions: u16,
-    /// The words of `Steady.java` that differ from [`BASE`].
+    /// The arguments for `Steady.java` that differ from [`BASE`].
     load: &'static str,
-    /// Its partitions, and its records in thousandths of `--records`.
+    /// The backlog topic's number of partitions, and its number of records in thousandths of `--records`.
     backlog: Option<(u32, u64)>,
     is_from_disk: bool,
     figures: &'static [Figure],
 }
 
 impl Row {
-    /// Its input line for `Steady.java`.
+    /// Returns this load's input line for `Steady.java`.
     pub(super) fn words(&self, bootstrap: &str, topic: &str, seconds: f64) -> String {
         format!(
             "bootstrap.servers={bootstrap} topic={topic} seconds={seconds:.0} {BASE} {}",
@@ -38,12 +38,12 @@ impl Row {
     }
 }
 
-/// The name, the heading, and the check of the median ratio to Kafka.
+/// A figure's name, its heading, and the check of its median ratio to Kafka.
 type Figure = (&'static str, &'static str, Option<Check>);
 
-/// Kafka is warm once its compilers take at most this share of its CPU time in each load.
+/// Kafka is warm once its JIT compilers take at most this share of its CPU time in each load.
 const COMPILING_MAX: f64 = 0.15;
-/// Above this busy share of all cores, latency shows the wait for a core.
+/// If the cores are busier than this, the latency mostly measures the wait for a CPU.
 pub(super) const BUSY_MAX: f64 = 0.85;
 
 const BASE: &str = "producers=2 bytes=1000 keyed=1 groups=1 members=1";
@@ -95,7 +95,8 @@ const REPLAY: Row = Row {
     ..DRAIN
 };
 
-/// `cpu` is today's ratio to Kafka.
+/// Returns the figures that are checked against Kafka's. `cpu` is the last measured ratio of Chronik's CPU use to
+/// Kafka's.
 const fn compared(cpu: f64) -> [Figure; 3] {
     [
         ("cores", "cores", Some(Check::at_most(cpu, 0.5))),
@@ -128,7 +129,7 @@ const STREAM: Row = Row {
     figures: &compared(0.52),
     ..SERVICES
 };
-/// The default linger of 5 ms hides the sync.
+/// A load without linger, because the default linger of 5 ms hides the latency of the disk sync.
 const NO_LINGER: Row = Row {
     name: "no-linger",
     title: "200 records a second without linger",
@@ -158,7 +159,7 @@ pub(super) const ONE_NODE: [Row; 5] = [
     NO_LINGER,
 ];
 
-/// Light enough that three nodes of Kafka and the clients leave half of two cores idle.
+/// These loads are light enough that three Kafka nodes and the clients leave half of two cores idle.
 pub(super) const THREE_NODES: [Row; 3] = [
     Row {
         title: "20 producers send 100 records a second to 100 partitions",
@@ -215,7 +216,7 @@ pub(super) const READERS: [Row; 9] = [
 ];
 
 impl Session<'_> {
-    /// One run of every chosen row. Returns whether the broker was warm in all.
+    /// Runs every selected row once. Returns whether the broker was warm in all of these runs.
     pub(super) fn steady(
         &mut self,
         broker: &Broker,
@@ -266,14 +267,15 @@ pub(super) fn is_compiled(figures: &[(&str, f64)]) -> bool {
         .any(|(name, share)| *name == "compiling" && *share <= COMPILING_MAX)
 }
 
-/// Whether a load has run, and has left idle time on both sides.
+/// Whether a load has run, and has left idle CPU time with both Chronik and Kafka.
 pub(super) fn is_unsaturated(runs: &Runs, load: &str) -> bool {
     ["chronik", "kafka"]
         .iter()
         .all(|system| middle(&runs.column(load, system, "busy")) <= BUSY_MAX)
 }
 
-/// The backlog's writeback is no part of the run.
+/// Flushes the backlog to disk, so that its writeback does not affect the run. If `evicts` is set, also drops the
+/// backlog from the page cache.
 fn settle_backlog(data_dir: &Path, partitions: u32, evicts: bool) -> Result<(), Failure> {
     disk::write_back()?;
     (0..partitions)
@@ -289,7 +291,8 @@ pub(super) fn judge(runs: &Runs, rows: &[Row], outcome: &mut Outcome) {
                 format!("{}: {heading}", row.title),
                 Pairs::of(runs, row.name, figure),
             );
-            // A replay takes all the CPU that it gets, and what that does to live consumers is the point.
+            // A replay uses all available CPU, and its effect on live consumers is what is measured. So saturation
+            // invalidates only the latency of loads without a backlog.
             if figure.ends_with("_ms") && row.backlog.is_none() && !is_unsaturated(runs, row.name) {
                 pairs.report(
                     outcome,

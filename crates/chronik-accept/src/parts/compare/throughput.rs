@@ -1,6 +1,7 @@
 //! The throughput workloads: what each one writes, its targets, and how it is measured.
 //!
-//! Every run is read back before it counts. The read-back of the first workload is a row of its own.
+//! The records of every run are read back before the run counts. Reading back the first workload is reported as a
+//! separate row.
 
 use super::broker::{Broker, System};
 use super::ratios::{Pairs, middle, ratios, spread};
@@ -8,25 +9,25 @@ use super::workload::{Runs, Session, load_figures, measured};
 use crate::Outcome;
 use crate::check::Check;
 
-/// The row of reading back.
+/// The name of the row that measures reading back.
 pub(super) const READ_BACK: &str = "read-back";
 
 /// The rows that `--quick` measures.
 pub(super) const BURSTS: [&str; 3] = ["idempotent", "plain", "large"];
 
-/// One way to write with librdkafka, with `acks=all`.
+/// A librdkafka producer workload with `acks=all`.
 #[derive(Clone, Copy)]
 pub(super) struct Workload {
     pub(super) name: &'static str,
     pub(super) title: &'static str,
     record_bytes: u64,
-    /// Its records, in thousandths of `--records`.
+    /// The number of records, in thousandths of `--records`.
     permille: u64,
     partitions: &'static str,
     client: &'static [&'static str],
-    /// A topic configuration, for this system only.
+    /// A topic configuration that applies to only one of the systems.
     config: Option<(System, &'static str)>,
-    /// Of the ratios to Kafka's throughput, and to its CPU per GB.
+    /// The checks of the ratios to Kafka's throughput and to Kafka's CPU time per GB.
     checks: [Option<Check>; 2],
 }
 
@@ -60,7 +61,7 @@ const FIFTY: Workload = Workload {
     ..IDEMPOTENT
 };
 
-/// What both systems run.
+/// The workloads that both systems run.
 pub(super) const COMPARED: [Workload; 7] = [
     IDEMPOTENT,
     Workload {
@@ -118,7 +119,8 @@ pub(super) const COMPARED: [Workload; 7] = [
     },
 ];
 
-/// Chronik alone: what grows tenfold, and the workloads before and after.
+/// The scaling checks, which only Chronik runs: the quantity that grows tenfold, and the workloads before and after the
+/// growth.
 pub(super) const GROWTH: [(&str, Workload, Workload); 3] = [
     (
         "partitions, 16 to 160",
@@ -157,7 +159,7 @@ pub(super) const GROWTH: [(&str, Workload, Workload); 3] = [
 ];
 
 impl Session<'_> {
-    /// One run of every chosen workload of a system.
+    /// Runs every selected workload once on this broker.
     pub(super) fn throughput(&mut self, broker: &Broker, pair: usize) -> Result<(), String> {
         let grown = GROWTH.iter().flat_map(|(_, before, after)| [before, after]);
         let own = grown.filter(|workload| {
@@ -222,7 +224,7 @@ impl Session<'_> {
     }
 }
 
-/// Two rows for each workload that has run, and one for each kind of growth.
+/// Adds two report rows for each workload that has run, and one for each entry of [`GROWTH`].
 pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
     let read_checks = [Check::at_least(0.93, 1.0), Check::at_most(1.45, 0.7)].map(Some);
     let written = COMPARED.iter().map(|row| (row.name, row.title, row.checks));

@@ -72,7 +72,7 @@ impl TlsFiles {
         Ok(Value::Null)
     }
 
-    /// Reads the topic to its end. It must have the file's records, and `others`.
+    /// Reads the topic to its end. The topic must contain the file's records plus `others` more records.
     fn consume(&self, broker: &Broker, topic: &str, others: u64) -> Result<Value, String> {
         let mut kcat = self.kcat(broker, topic);
         let sizes = tools::run(kcat.args(["-C", "-e", "-q", "-o", "beginning", "-f", "%S\\n"]))?;

@@ -1,7 +1,7 @@
-//! The order of the runs, A B B A, and the repetition of a pair that the machine has disturbed.
+//! Orders the runs as A B B A, and repeats a pair of runs that was disturbed by other load on the machine.
 //!
-//! The signal is steal time: the share of the cores' time that the hypervisor gave to others. No result of a run takes
-//! part, and both runs of a pair are repeated, whichever was disturbed.
+//! A disturbance is detected by steal time, the share of CPU time that the hypervisor gave to other guests. The results
+//! of the runs play no part in the decision, and both runs of a pair are repeated even if only one was disturbed.
 
 use crate::Outcome;
 use crate::parts::interleaved;
@@ -14,7 +14,7 @@ const STOLEN_MAX: f64 = 0.05;
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(in crate::parts) struct Disturbed {
     repeated: usize,
-    /// Those that count because there were as many repetitions as pairs.
+    /// The disturbed pairs whose results were kept because the repetitions (as many as there are pairs) were used up.
     kept: usize,
 }
 
@@ -35,14 +35,14 @@ impl Disturbed {
     }
 }
 
-/// The runs of one workload. `T` holds their results.
+/// The schedule of one workload's runs. `T` holds their results.
 pub(in crate::parts) struct Turns<'a, T> {
     pairs: usize,
     started: usize,
     repetitions_left: usize,
-    /// The results without the current pair.
+    /// The results as they were before the current pair began.
     before: T,
-    /// The highest share in the current pair.
+    /// The highest share of steal time in the current pair.
     stolen: f64,
     time: MachineTime,
     disturbed: &'a mut Disturbed,
@@ -61,7 +61,8 @@ impl<'a, T: Clone + Default> Turns<'a, T> {
         }
     }
 
-    /// The next run's pair, counted from 1, and its side. Takes a disturbed pair out of `results`.
+    /// Returns the next run's pair, counted from 1, and its side (A is 0, B is 1). Removes a disturbed pair from
+    /// `results`.
     pub(in crate::parts) fn next(&mut self, results: &mut T) -> Option<(usize, usize)> {
         let earlier = std::mem::replace(&mut self.time, MachineTime::now());
         self.after(self.time.stolen_since(&earlier), results)

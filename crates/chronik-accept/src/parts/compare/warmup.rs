@@ -1,4 +1,4 @@
-//! Brings a broker into the state in which it is measured. Nothing here counts.
+//! Warms up a broker before it is measured. The warm-up runs are not part of the results.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ const ROUND_RECORDS: u64 = 1_000_000;
 /// Kafka is warm when both the throughput and the CPU time of this many rounds in a row are within [`SPREAD_MAX`].
 const AGREEING_ROUNDS: usize = 3;
 const SPREAD_MAX: f64 = 1.1;
-/// Longer than the pause after which a journal grows.
+/// The time between two checks of the journal's size. It exceeds the idle time after which the journal grows.
 const QUIET: Duration = Duration::from_secs(2);
 
 impl Session<'_> {

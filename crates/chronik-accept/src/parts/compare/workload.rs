@@ -1,4 +1,4 @@
-//! The workloads of a comparison, each one run of one system, and the runs as they end.
+//! The steps that a comparison's workloads share, and the collected results of their runs.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -18,12 +18,12 @@ const PARTITIONS: &str = "16";
 const BATCH_BYTES: &str = "65536";
 const GONE_MAX: Duration = Duration::from_secs(120);
 
-/// The figures of all runs so far, by workload, system and name. Each is in the order of the pairs.
+/// The figures of all runs so far, by workload, system and figure name. Each list is in the order of the pairs.
 #[derive(Clone, Default)]
 pub(super) struct Runs(BTreeMap<[&'static str; 3], Vec<f64>>);
 
 impl Runs {
-    /// Pair 0 is only shown.
+    /// Prints and stores the figures of a run. Pair 0 is a warm-up, so its figures are only printed.
     pub(super) fn add(
         &mut self,
         [workload, system]: [&'static str; 2],
@@ -45,7 +45,7 @@ impl Runs {
         }
     }
 
-    /// One figure of a system in a workload, pair by pair, without the discarded pair.
+    /// Returns one figure of a system in a workload for each pair, without the discarded pair 0.
     pub(super) fn column(&self, workload: &str, system: &str, figure: &str) -> Vec<f64> {
         let found = self
             .0
@@ -55,7 +55,7 @@ impl Runs {
     }
 }
 
-/// What the runs are made with.
+/// The state that all runs of a comparison share.
 pub(super) struct Session<'a> {
     pub(super) plan: &'a Plan,
     pub(super) client: &'a Path,
@@ -75,7 +75,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// After a stop: sessions, connections and caches are as in any running broker again.
+    /// Sends a short load to a broker that was paused, so that its sessions, connections and caches return to normal.
     pub(super) fn settle(&self, broker: &Broker) -> Result<(), String> {
         self.produce(broker, "settle", 50_000).map(drop)
     }
@@ -108,7 +108,7 @@ impl<'a> Session<'a> {
         self.consume_at((broker.system.name(), &broker.bootstrap()), topic, records)
     }
 
-    /// The same from a system with this name and address.
+    /// Like [`Self::consume`], for the system with this name and address.
     pub(super) fn consume_at(
         &self,
         from: (&str, &str),
@@ -122,7 +122,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Runs the client on its core; the line of JSON that it prints.
+    /// Runs the client on its core, and returns the line of JSON that the client prints.
     pub(super) fn say(
         &self,
         broker: &Broker,
@@ -138,7 +138,7 @@ impl<'a> Session<'a> {
         )
     }
 
-    /// The same for a system with this name and address.
+    /// Like `run_client`, for the system with this name and address.
     pub(super) fn say_to(
         &self,
         (name, address): (&str, &str),
@@ -158,7 +158,7 @@ impl<'a> Session<'a> {
         Err(format!("{what} {topic} at {name}: {why}"))
     }
 
-    /// Deletes a topic and waits until the disk has most of its bytes again, or says that it has not.
+    /// Deletes a topic and waits until most of its disk space is freed. Prints a note if that takes too long.
     pub(super) fn delete(&self, broker: &Broker, topic: &str, bytes: u64) -> Result<(), String> {
         let data = self.dir.join(broker.system.name());
         let (before, began) = (disk_usage(&data), Instant::now());
@@ -186,16 +186,16 @@ impl<'a> Session<'a> {
     }
 }
 
-/// What a process has used; times are in seconds.
+/// The resources that a process has used. Times are in seconds.
 pub(super) struct Used {
     pub(super) cpu: f64,
     pub(super) user: f64,
     kernel: f64,
-    /// Bytes that it read and that were not in the page cache.
+    /// The bytes that the process read from disk rather than from the page cache.
     disk_bytes: u64,
 }
 
-/// What the broker used while the work was done, and what the work said.
+/// Runs `work`, and returns the resources that the broker used meanwhile, together with the result of `work`.
 pub(super) fn measured(
     broker: &Broker,
     work: impl FnOnce() -> Result<Value, String>,
@@ -229,7 +229,7 @@ pub(super) fn load_figures(used: &Used, said: &Value) -> Result<Vec<(&'static st
         ("user_per_gb", used.user / gb),
         ("kernel_per_gb", used.kernel / gb),
         ("mb_per_s", number(said, "mb_per_s")?),
-        // To hundredths: a ratio of two stray pages says nothing.
+        // The share is rounded to hundredths, because a ratio between a few stray pages would be meaningless.
         (
             "disk_share",
             (used.disk_bytes as f64 / 1e7 / gb).round() / 100.0,
@@ -249,7 +249,8 @@ fn gb(said: &Value) -> Result<f64, String> {
     Ok(number(said, "bytes")? / 1e9)
 }
 
-/// Bytes of disk blocks below a folder, without a journal, which may grow; what vanishes meanwhile is not there.
+/// Returns the bytes of disk blocks used below a folder. Skips the journal, which may grow, and files that are deleted
+/// during the scan.
 fn disk_usage(folder: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(folder) else {
         return 0;

@@ -1,4 +1,4 @@
-//! An open loop of OffsetCommit requests, which `chronik bench` does not send.
+//! An open-loop load of OffsetCommit requests, which `chronik bench` does not send.
 //!
 //! A latency counts from the time at which its request was due, so a stall counts for every request
 //! that it delays. A thread paces the requests, because tokio's timers are a millisecond late.
@@ -17,8 +17,8 @@ use crate::requests::expect_no_errors;
 
 const CONNECTIONS: usize = 8;
 
-/// Sends `per_second` requests for `time`, over connections that take turns. `request` makes the one
-/// with a number, from 0. A response with an error is a failure.
+/// Sends `per_second` requests per second for `time`, round-robin over several connections. `request` builds each
+/// request from its number, counted from 0. A response with an error is a failure.
 pub(super) async fn measure(
     kafka: &str,
     per_second: u32,
@@ -37,7 +37,7 @@ pub(super) async fn measure(
         for (number, (connection, sent)) in numbers.zip(lanes.iter().cycle()) {
             let due = begun + interval * number;
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
-            // A collector that has ended returns the reason.
+            // A send fails only if the collector has ended, and the collector returns the reason itself.
             let _ = sent.send((due, connection.send(&request(number), COMMIT)));
         }
         // The connections stay open for the last responses.
@@ -53,7 +53,7 @@ pub(super) async fn measure(
     Latencies::new(all)
 }
 
-/// The responses of one connection come in order.
+/// Collects the latencies of one connection, whose responses arrive in order.
 async fn collect<R>(
     mut responses: mpsc::UnboundedReceiver<(Instant, R)>,
 ) -> Result<Vec<Duration>, Failure>

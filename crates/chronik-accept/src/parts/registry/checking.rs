@@ -1,4 +1,4 @@
-//! Produce throughput of a topic with `confluent.value.schema.validation`, against one without.
+//! Compares the produce throughput of topics with and without `confluent.value.schema.validation`.
 //!
 //! The client repeats one batch, and the topics have one replica, so that neither a serializer nor
 //! replication hides the cost of the check. Each node leads one partition of both topics.
@@ -25,15 +25,15 @@ use crate::requests::{
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
 
-/// The least share of the throughput without the check.
+/// The minimum ratio of the throughput with the check to the throughput without it.
 const THROUGHPUT_MIN: f64 = 0.95;
 const PARTITIONS: i32 = 3;
 const BATCH_BYTES: usize = 64 << 10;
 const IN_FLIGHT: usize = 5;
-/// The broker changes a batch only before its magic byte.
+/// The position of a batch's magic byte. The broker rewrites only the bytes before it.
 const MAGIC_AT: usize = 16;
 
-/// The name of a load, the bytes of its values, and its codec.
+/// The name, value size and codec of each load.
 const LOADS: [(&str, usize, Codec); 3] = [
     ("1 KiB", 1024, Codec::None),
     ("100 B", 100, Codec::None),
@@ -99,7 +99,7 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// The ratio within each pair but the first, in ascending order.
+/// Returns the ratio within each pair except the first, in ascending order.
 fn ratios_after_warmup(dividends: &[Duration], divisors: &[Duration]) -> Vec<f64> {
     let pairs = dividends.iter().zip(divisors).skip(1);
     let mut ratios: Vec<f64> = pairs.map(|(one, other)| times(*one, *other)).collect();
@@ -107,7 +107,7 @@ fn ratios_after_warmup(dividends: &[Duration], divisors: &[Duration]) -> Vec<f64
     ratios
 }
 
-/// Values that begin with the id, and whose second half is zeros for the codec to remove.
+/// Builds a batch whose values begin with the schema id. The second half of each value is zeros, so that it compresses.
 fn batch(id: u32, value_bytes: usize, codec: Codec) -> Result<Bytes, Failure> {
     let failed = |e| Failure::new(format!("cannot encode a batch: {e}"));
     let (mut builder, time) = (BatchBuilder::new(codec), now().as_millis());
@@ -145,7 +145,7 @@ impl Topic {
         Ok(Self { name, leaders })
     }
 
-    /// Shows that every leader checks.
+    /// Checks that every leader rejects the batch, which proves that validation is enabled.
     async fn expect_refusal(&self, batch: &Bytes) -> Result<(), Failure> {
         for (partition, leader) in (0..).zip(&self.leaders) {
             let request = produce_request(&self.name, partition, batch.clone());

@@ -1,4 +1,4 @@
-//! Lookups by id on a kept connection, and the time until they work again after `kill -9` of the leader.
+//! Measures lookups by id on a keep-alive connection, and the time until they work again after `kill -9` of the leader.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ const LOOKUP_MAX: Duration = Duration::from_millis(2);
 const FAILOVER_MAX: Duration = Duration::from_secs(2);
 /// A prime, so that successive lookups are far apart and none repeats.
 const ID_STRIDE: u32 = 7919;
-/// For the nodes to finish loading, before a measurement.
+/// The time that the nodes get to finish loading before a measurement.
 const SETTLE: Duration = Duration::from_secs(2);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -53,7 +53,7 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// One request after the other. The check of each response is not timed.
+/// Times lookups that are sent one after the other. The check of each response is not timed.
 fn look_up(registry: &Registry, node: i32, lookups: u32) -> Result<Latencies, Failure> {
     let mut http = registry.connect(node)?;
     let mut times = Vec::new();

@@ -1,4 +1,5 @@
-//! Memory of an empty node with the registry off, beside one with its listener and one of another binary.
+//! Compares the memory of an empty node that has the registry off with a node that has the registry's listener, and
+//! with a node of an older binary.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use super::LISTENER;
 use crate::process::{anonymous_bytes, resident_bytes};
 use crate::{Failure, Outcome, SLACK, Setup, Size};
 
-/// Nodes of one binary differ by less.
+/// The tolerance. The memory of nodes that run the same binary differs by less than this.
 const NOISE_BYTES: u64 = 512 << 10;
 
 #[derive(Clone, Copy)]

@@ -1,4 +1,4 @@
-//! The registry's contents: Avro schemas that follow from their ids, so that every response can be checked.
+//! The registry's contents: Avro schemas that are derived from their ids, so that every response can be checked.
 //!
 //! Ids count from 1. Each subject has ten consecutive ids, and each version adds a field.
 
@@ -19,13 +19,13 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    /// `subjects` is a multiple of 50.
+    /// `subjects` must be a multiple of 50.
     pub(super) fn of_subjects(subjects: u32) -> Self {
         assert!(subjects.is_multiple_of(SUBJECTS_PER_BATCH));
         Self { subjects }
     }
 
-    /// Also the highest id.
+    /// The number of versions, which is also the highest id.
     pub(super) const fn count(self) -> u32 {
         self.subjects * PER_SUBJECT
     }
@@ -51,7 +51,7 @@ pub(super) fn topic_and_latest_id(subject: u32) -> (String, u32) {
     (format!("events-{subject}"), (subject + 1) * PER_SUBJECT)
 }
 
-/// The member `schema` of a JSON object, as records, requests and responses have it.
+/// Returns the JSON member `schema` for this id, as it appears in records, requests and responses.
 pub(super) fn schema_member(id: u32) -> String {
     let (subject, version) = subject_and_version(id);
     let field = |n| format!(r#"{{\"name\":\"field{n}\",\"type\":\"long\",\"default\":0}}"#);

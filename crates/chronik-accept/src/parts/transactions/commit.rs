@@ -76,12 +76,12 @@ fn workloads(protocol: u8) -> [Producers; 3] {
 struct Measured {
     system: System,
     cluster: Cluster,
-    /// Committed so far, including those of the warm-up.
+    /// The number of transactions committed so far, including the warm-up.
     transactions: usize,
 }
 
 impl Measured {
-    /// The cluster is healthy, so every transaction must commit.
+    /// Runs the producers and returns their transactions. The cluster is healthy, so every transaction must commit.
     fn transact(
         &mut self,
         setup: &Setup,
@@ -98,7 +98,7 @@ impl Measured {
     }
 }
 
-/// `committed` has Chronik's transactions, and then Kafka's if it took part.
+/// Adds the latency rows. `committed` has Chronik's transactions, followed by Kafka's if Kafka was measured.
 fn add_latencies(
     outcome: &mut Outcome,
     producers: Producers,

@@ -1,4 +1,5 @@
-//! What transactions cost the clients that do not use them: the binary beside one without transactions.
+//! Measures what transaction support costs clients that do not use it, by comparison with an older binary that lacks
+//! transactions.
 //!
 //! Each round writes a new topic in batches of 16 KiB and reads it back. The first pair is discarded.
 
@@ -14,15 +15,15 @@ use crate::process::Cpu;
 use crate::setup::block_on;
 use crate::{Failure, Outcome, Setup, Size, tools};
 
-/// What a round does, and how often: one fetch is too short to time.
+/// The operations of a round, and how often each is repeated. A single fetch is too short to time.
 const OPERATIONS: [(&str, usize); 2] = [("produce", 1), ("fetch", 4)];
 const THROUGHPUT_RATIO_MIN: f64 = 0.97;
 
-/// What one operation of a round took.
+/// The elapsed time and CPU time of one operation of a round.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cost {
     elapsed: Duration,
-    /// Of all three nodes.
+    /// The total CPU time of all three nodes.
     cpu: Duration,
 }
 

@@ -1,7 +1,7 @@
-//! `kill -9` of the transaction coordinator under one producer's load.
+//! Measures the failover after `kill -9` of the transaction coordinator, under one producer's load.
 //!
-//! The time lasts until the commit of the first transaction that began after the kill. The killed node
-//! also leads a third of the topic's partitions, and is the controller in every other run.
+//! The failover is timed until the commit of the first transaction that began after the kill. The killed node also
+//! leads a third of the topic's partitions, and is the controller in every other run.
 
 use std::io::{BufRead, BufReader};
 use std::process::{ChildStdout, Command, Stdio};
@@ -63,7 +63,8 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// A topic whose producer has the controller as its coordinator, or another node.
+/// Returns a topic name for which the producer's coordinator is the controller if `is_controller` is set, and another
+/// node otherwise.
 async fn choose_topic(
     cluster: &Cluster,
     prefix: &str,
@@ -73,7 +74,8 @@ async fn choose_topic(
         let topic = format!("{prefix}-{number}");
         let node = coordinator(cluster, &topic).await?;
         if !NODES.contains(&node) {
-            // The first request creates the coordinators' topic.
+            // There is no coordinator yet, because the first request only triggers the creation of
+            // `__transaction_state`.
             tokio::time::sleep(Duration::from_millis(100)).await;
         } else if (node == cluster.controller().await?) == is_controller {
             return Ok(topic);
@@ -84,7 +86,7 @@ async fn choose_topic(
     ))
 }
 
-/// The coordinator of the topic's producer; -1 if there is none.
+/// Returns the transaction coordinator of the topic's producer, or -1 if there is none.
 async fn coordinator(cluster: &Cluster, topic: &str) -> Result<i32, Failure> {
     let request = FindCoordinatorRequest {
         key: format!("{topic}-0").into(),
@@ -95,8 +97,9 @@ async fn coordinator(cluster: &Cluster, topic: &str) -> Result<i32, Failure> {
     Ok(connection.call(&request, 2).await?.node_id)
 }
 
-/// In the first protocol, franz-go keeps dialling a dead coordinator for AddPartitionsToTxn as long as
-/// Metadata lists that broker. Its users get the second protocol, so librdkafka stands for the first.
+/// Returns the producer's command. In protocol 1, franz-go keeps dialling a dead coordinator for AddPartitionsToTxn as
+/// long as Metadata lists that broker. Users of franz-go get protocol 2 anyway, so protocol 1 is measured with
+/// librdkafka.
 fn producer(
     setup: &Setup,
     cluster: &Cluster,
@@ -118,7 +121,7 @@ fn producer(
     load(setup, cluster, &producers.arguments(topic, GIVE_UP))
 }
 
-/// Returns the killed node and the time until the next commit.
+/// Kills the transaction coordinator. Returns the killed node and the time until the next commit.
 async fn kill_coordinator(
     cluster: &mut Cluster,
     topic: &str,

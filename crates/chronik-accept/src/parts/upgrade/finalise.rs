@@ -2,8 +2,8 @@
 //! feature level is still the old one.
 //!
 //! ```text
-//! a node goes back and forward ─► the next level ─► the old binary cannot register
-//!                              ─► `cluster upgrade` ─► a drain ─► the old binary does not start
+//! one node is rolled back and upgraded again ─► the next level ─► the old binary cannot register
+//!                                            ─► `cluster upgrade` ─► a drain ─► the old binary does not start
 //! ```
 
 use std::path::Path;
@@ -46,7 +46,8 @@ pub(super) struct Spare {
     _folder: TempDir,
 }
 
-/// Runs the old binary again on the controller, whose metadata log the new binary has written last.
+/// Rolls the controller back to the old binary, which must read a metadata log that the new binary has written to, and
+/// then upgrades it again.
 pub(super) async fn go_back(
     setup: &Setup,
     old: &Path,
@@ -76,7 +77,7 @@ pub(super) async fn go_back(
     start(setup, cluster, id, setup.chronik())
 }
 
-/// Both the command and the controller must refuse the new level.
+/// Checks that both the CLI command and the controller refuse the new level.
 async fn check_held_back(
     cli: &Cli<'_>,
     upgraded: &str,
@@ -93,7 +94,7 @@ async fn check_held_back(
     Ok(())
 }
 
-/// Asks a node to finalise [`NEXT_LEVEL`], and returns the refusal, if any.
+/// Requests that a node finalise [`NEXT_LEVEL`], and returns the error, if any.
 async fn request_next_level(upgraded: &str) -> Result<Option<String>, Failure> {
     let request = UpdateFeaturesRequest {
         timeout_ms: 30_000,
@@ -180,8 +181,9 @@ pub(super) async fn drain(
     })
 }
 
-/// While the metadata log has no record of the new level, the old binary starts. The controller must
-/// refuse to register it. This needs a low level: from level 21 on, every controller writes such a record.
+/// Checks that the controller refuses to register the old binary. The old binary starts only while the metadata log has
+/// no record that requires the new level. This check therefore needs a low level: from level 21 on, every controller
+/// writes such a record.
 pub(super) async fn refuse_old_registration(
     setup: &Setup,
     old: &Path,
@@ -204,7 +206,7 @@ pub(super) async fn refuse_old_registration(
     start(setup, cluster, DRAINED, setup.chronik())
 }
 
-/// The old binary must exit with the reason, and leave the directory usable for the new one.
+/// Checks that the old binary exits with an explanation, and leaves the directory usable for the new binary.
 pub(super) async fn refuse_old(
     setup: &Setup,
     old: &Path,

@@ -1,10 +1,10 @@
-//! The rolling upgrade of a cluster that uses TLS between its nodes, logins, ACLs, quotas and
-//! transactions. If the old release has them, it also uses consumer and share groups and the schema registry.
-//! Otherwise the registry is switched on after `cluster upgrade`, node by node. A release with a backup
-//! also has a tiered topic.
+//! The rolling upgrade of a cluster that uses TLS between its nodes, logins, ACLs, quotas and transactions. If the old
+//! release has them, the cluster also uses consumer groups, share groups and the schema registry. Otherwise the
+//! registry is switched on after `cluster upgrade`, node by node. If the old release supports backups, the cluster also
+//! has a tiered topic.
 //!
 //! ```text
-//! transactions begin ─► three nodes are replaced ─► the controller goes back and forward
+//! transactions begin ─► three nodes are replaced ─► the controller is rolled back and upgraded again
 //!                                                   ─► `cluster upgrade` ─► the transactions end
 //! ```
 //!
@@ -29,7 +29,7 @@ use security::Security;
 use tiering::Tiering;
 use transactions::OpenTransactions;
 
-/// What must keep working in every phase.
+/// The features that must keep working in every phase.
 struct Checks<'a> {
     clients: &'a Clients,
     security: Security<'a>,
@@ -124,7 +124,8 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
             let phase = format!("{n} of 3 nodes upgraded");
             checks.run(&cluster, &phase, &mut outcome).await?;
         }
-        // The new binary has written this node's metadata log last.
+        // The controller is rolled back, so that the old binary reads a metadata log that the new binary has written
+        // to.
         let id = cluster.controller().await?;
         for (binary, name) in [(old, "old"), (setup.chronik(), "new")] {
             let phase = format!("node {id} back on the {name} binary");
@@ -156,7 +157,7 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
     Ok(outcome)
 }
 
-/// The old release may already have the newest level.
+/// Runs `cluster upgrade`. The level need not rise, because the old release may already have the newest level.
 fn finalise(setup: &Setup, cluster: &Cluster, outcome: &mut Outcome) -> Result<(), Failure> {
     let raised = cli(setup, cluster).json("cluster upgrade")?;
     let (before, after) = (&raised["level_before"], &raised["level"]);

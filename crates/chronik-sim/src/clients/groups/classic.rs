@@ -1,14 +1,14 @@
-//! Members of two groups, on two hosts: they join, own partitions, commit growing offsets and read
-//! them back, leave, fall silent for longer than their session, and come back.
+//! The members of two classic groups, on two hosts. They join, own partitions, commit growing offsets and read them
+//! back, leave, stop heartbeating for longer than their session timeout, and rejoin.
 //!
 //! ```text
 //! connect ─► join ─► sync ─► read offsets back ─► heartbeat, commit ... ─► leave
 //!    ▲        ▲                                     │ another generation
 //!    │        └─────────────────────────────────────┤
-//!    └──────────────────────────────────────────────┘ no answer: again in this generation, or join
+//!    └──────────────────────────────────────────────┘ no response: retry in this generation, or join
 //! ```
-//! Once it is calm they neither leave nor fall silent, and their groups must become stable.
-//! Absent: reading the topic; an offset is a number that only grows.
+//! After [`Groups::calm`], members neither leave nor stop heartbeating, and their groups must become stable.
+//! Absent: reading the topic; an offset is only a number that grows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,25 +29,25 @@ use crate::recorder::Recorder;
 use crate::trouble::millis;
 
 const GROUPS: [&str; 2] = ["g-0", "g-1"];
-/// Who runs where: the process, and its group.
+/// The members on each host, as pairs of a process id and a group index.
 const ON_HOST: [&[(u32, usize)]; 2] = [&[(41, 0), (42, 0), (43, 1)], &[(44, 0), (45, 1)]];
-/// The longest metadata with a commit, in bytes; so long that the offsets topic is soon compacted.
+/// The maximum size of a commit's metadata, in bytes. It is large, so that the offsets topic is soon compacted.
 const METADATA_MAX: u64 = 12_000;
 
-/// What members tell the driver, and it them.
+/// The state that the members share with the scenario driver.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
     calm: Arc<AtomicBool>,
     held: Arc<Mutex<BTreeMap<u32, Held>>>,
 }
 
-/// What a member owns now.
+/// A member's current assignment.
 #[derive(Debug)]
 struct Held {
     group: &'static str,
     generation: i32,
     partitions: Vec<i32>,
-    /// When the coordinator last agreed.
+    /// When the coordinator last confirmed the assignment.
     confirmed_ns: u64,
 }
 
@@ -56,7 +56,7 @@ impl Groups {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on nobody leaves or falls silent.
+    /// Stops the members from leaving and from pausing their heartbeats.
     pub(crate) fn calm(&self) {
         self.calm.store(true, Ordering::Relaxed);
     }
@@ -65,7 +65,8 @@ impl Groups {
         self.calm.load(Ordering::Relaxed)
     }
 
-    /// Whether each group owns all partitions, by what its members were told since then.
+    /// Whether each group owns all partitions in one generation, according to the assignments confirmed after
+    /// `since_ns`.
     pub(crate) fn are_stable_since(&self, since_ns: u64) -> bool {
         let held = self.held();
         GROUPS.iter().all(|group| {
@@ -77,7 +78,7 @@ impl Groups {
         })
     }
 
-    /// Writes down that nothing was in the groups' way since then.
+    /// Records in the history that no fault has hindered the groups since `since_ns`.
     pub(crate) fn record_lives(recorder: &Recorder, since_ns: u64) {
         for group in GROUPS {
             let lives = Operation::GroupLives {
@@ -90,7 +91,7 @@ impl Groups {
 }
 
 impl Clients {
-    /// The members of one host, until they are told to stop.
+    /// Runs the members of one host until the scenario stops the clients.
     pub(crate) async fn join_groups(self, host: usize) -> turmoil::Result {
         let mut members = JoinSet::new();
         for (process, group) in ON_HOST[host] {
@@ -108,7 +109,7 @@ impl Clients {
         Ok(())
     }
 
-    /// After all faults and members: what the groups have committed.
+    /// Reads the groups' committed offsets, after all faults and members have ended.
     pub(crate) async fn read_committed_offsets(&self, process: u32) {
         for group in GROUPS {
             let read = || async {
@@ -124,7 +125,8 @@ impl Clients {
                 ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress,
             )) = outcome
             {
-                // Leaderships go back to preferred replicas when all is well, once.
+                // One retry suffices, because leadership moves back to the preferred replicas only once after the
+                // cluster has recovered.
                 sleep(Duration::from_millis(500)).await;
                 outcome = read().await;
             }
@@ -141,21 +143,21 @@ struct Member {
     rng: Rng,
     process: u32,
     group: &'static str,
-    /// Empty while it has none.
+    /// The member id, or an empty string if none is assigned.
     id: Str,
-    /// What it owned last.
+    /// The member's previous assignment.
     before: Option<Owned>,
 }
 
-/// A member's partitions in a generation, and how far it is.
+/// A member's partitions in one generation, and its positions in them.
 struct Owned {
     generation: i32,
-    /// The id under which it owns them.
+    /// The member id under which the partitions are owned.
     member: Str,
     asked_ns: u64,
     from_ns: u64,
     positions: BTreeMap<i32, i64>,
-    /// Whether the positions are where the group is.
+    /// Whether the positions have been initialised from the group's committed offsets.
     is_placed: bool,
 }
 
@@ -182,7 +184,7 @@ impl Member {
             .note(format_args!("{process} of {group} {event}"));
     }
 
-    /// One connection's life: generation after generation.
+    /// Takes part in one generation after another on one connection, until the connection fails.
     async fn speak(&mut self, wire: &GroupWire, owned: &mut Option<Owned>) -> Result<(), Failed> {
         while !self.clients.is_stopping() {
             let result = self.generation(wire, owned).await;
@@ -212,7 +214,7 @@ impl Member {
         Ok(())
     }
 
-    /// Becomes a member of a generation unless it is, and remains until something ends that.
+    /// Joins a generation unless the member is already in one, then heartbeats and commits until the membership ends.
     async fn generation(
         &mut self,
         wire: &GroupWire,
@@ -226,7 +228,7 @@ impl Member {
             self.commit_late(wire, generation).await?;
         }
         while let Some(own) = owned {
-            // Also where the connection was lost before it could ask.
+            // The offsets are also read here if the connection was lost before the member could fetch them.
             if !own.is_placed {
                 self.read_back(wire, own).await?;
             }
@@ -239,7 +241,7 @@ impl Member {
                 1 if !self.clients.groups.is_calm() => {
                     self.note(format_args!("is silent"));
                     sleep(SESSION + millis(&self.rng, 50, 700)).await;
-                    // It does not know yet that it is no member any more.
+                    // The member does not know yet that its session has expired.
                     self.commit(wire, own).await?;
                 }
                 _ => {}
@@ -248,7 +250,7 @@ impl Member {
             if alive.is_ok() {
                 self.hold(own);
             }
-            // Clients commit once more before they join again.
+            // Like real clients, the member may commit once more before it rejoins.
             if self.rng.below(3) > 0 {
                 self.commit(wire, own).await?;
             }
@@ -282,7 +284,7 @@ impl Member {
         })
     }
 
-    /// Tells the driver what it owns.
+    /// Publishes the member's assignment to the scenario driver.
     fn hold(&self, own: &Owned) {
         let held = Held {
             group: self.group,
@@ -309,7 +311,7 @@ impl Member {
         self.before = Some(own);
     }
 
-    /// Goes on where the group is.
+    /// Fetches the group's committed offsets, and advances the member's positions to them.
     async fn read_back(&self, wire: &GroupWire, own: &mut Owned) -> Result<(), Failed> {
         let partitions: Vec<i32> = own.positions.keys().copied().collect();
         if partitions.is_empty() {
@@ -330,7 +332,7 @@ impl Member {
         Ok(())
     }
 
-    /// Goes a little further on some partitions, and commits that.
+    /// Advances the positions of some partitions a little, and commits them.
     async fn commit(&self, wire: &GroupWire, own: &mut Owned) -> Result<(), Failed> {
         let mut positions = Vec::new();
         for (partition, offset) in &mut own.positions {
@@ -367,7 +369,7 @@ impl Member {
         result
     }
 
-    /// A commit that was meant for an earlier generation than this one, and must be refused.
+    /// Sends a commit for a generation before `generation`, which the coordinator must refuse.
     async fn commit_late(&mut self, wire: &GroupWire, generation: i32) -> Result<(), Failed> {
         let before = self.before.take();
         let Some(mut before) = before.filter(|before| before.generation < generation) else {
@@ -388,7 +390,7 @@ impl Member {
     }
 }
 
-/// Every generation's partitions move on by one member.
+/// Returns a member's assignment. The partitions rotate by one member in every generation.
 fn assignment(member: &Str, joined: &Joined) -> Bytes {
     let members = joined.members.iter().flatten().count();
     let place = joined
@@ -407,7 +409,7 @@ fn place(partition: i32) -> TopicPartition {
     at(PartitionId::new(partition))
 }
 
-/// `asker` is the group, and the generation in which the asker is a member.
+/// Records an OffsetFetch in the history. `requester` is the group, and the generation in which the client is a member.
 fn record_committed(
     recorder: &Recorder,
     process: u32,

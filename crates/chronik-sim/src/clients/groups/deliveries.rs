@@ -32,7 +32,7 @@ struct History {
     counted_at: Duration,
     /// Whether a member has sent an acceptance or a rejection.
     may_be_finished: bool,
-    /// When the first of those was confirmed.
+    /// When the first acceptance or rejection was confirmed.
     confirmed_at: Option<Duration>,
 }
 
@@ -42,7 +42,7 @@ impl Deliveries {
         self.confirmations
     }
 
-    /// A fetch that began at `began` has returned a record. The error is a violation.
+    /// Records that a fetch that began at `began` has returned a record. An error describes a violation.
     pub(super) fn deliver(
         &mut self,
         at: Position,
@@ -83,13 +83,14 @@ impl Deliveries {
         }
     }
 
-    /// The highest start offset that was seen.
+    /// Returns the highest start offset that was seen for the partition.
     pub(super) fn start(&self, partition: i32) -> i64 {
         let finished = self.finished_at.get(&partition).map_or(0, Vec::len);
         i64::try_from(finished).unwrap_or(i64::MAX)
     }
 
-    /// After the last fetch has ended. The error is a violation.
+    /// Checks that every finished record was acknowledged or used up its delivery attempts. This runs after the last
+    /// fetch has ended. An error describes a violation.
     pub(super) fn check_finished(&self) -> Result<(), String> {
         for (&partition, times) in &self.finished_at {
             for (offset, finished_at) in (0..).zip(times) {

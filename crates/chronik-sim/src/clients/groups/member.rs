@@ -23,9 +23,9 @@ const LEAVE_EPOCH: i32 = -1;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
-    /// It stays until the groups are checked.
+    /// The member stays until the groups are checked.
     Lasting,
-    /// It ends when the scenario stops the clients.
+    /// The member ends when the scenario stops the clients.
     Temporary,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// Runs one member after the other.
+    /// Runs a series of members in one process, each with a new member id.
     pub(super) async fn run(groups: GroupClients, protocol: Protocol, process: u32, role: Role) {
         let (rng, mut sessions) = (groups.clients.rng(process), JoinSet::new());
         let has_ended = || match role {
@@ -94,7 +94,7 @@ impl Member {
         sessions.join_all().await;
     }
 
-    /// True in one of `cases` cases, and never after the clients were told to stop.
+    /// Returns true with a probability of one in `cases`, and never once the clients are stopping.
     fn misbehaves(&self, cases: u64) -> bool {
         !self.groups.clients.is_stopping() && self.rng.below(cases) == 0
     }

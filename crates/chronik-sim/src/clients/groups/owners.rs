@@ -1,8 +1,8 @@
-//! Checks I10 in time: no member gets a partition that another member still uses.
+//! Checks I10 continuously: no member is assigned a partition that another member still uses.
 //!
-//! A member uses its partitions for at most one session after it sent its last successful heartbeat.
-//! One overlap is allowed, as in Kafka: a replaced coordinator that is cut off still responds to
-//! heartbeats, while its successor removes those members.
+//! A member uses its partitions for at most one session timeout after it sent its last successful heartbeat. One
+//! overlap is allowed, as in Kafka: a replaced coordinator that is cut off still responds to heartbeats, while its
+//! successor removes those members.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,14 +19,14 @@ pub(super) struct Owners(BTreeMap<(Protocol, Str), Lease>);
 pub(super) struct Lease {
     pub(super) partitions: Partitions,
     pub(super) until: Duration,
-    /// The machine that granted it, until a heartbeat fails.
+    /// The machine that granted the lease, or `None` once a heartbeat has failed.
     pub(super) coordinator: Option<usize>,
-    /// Whether it was granted during a network fault.
+    /// Whether the lease was granted during a network fault.
     pub(super) may_be_stale: bool,
 }
 
 impl Owners {
-    /// Replaces a member's lease. The error is a violation.
+    /// Replaces a member's lease. An error describes a violation.
     pub(super) fn renew(
         &mut self,
         protocol: Protocol,

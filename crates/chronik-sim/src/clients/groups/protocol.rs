@@ -1,5 +1,5 @@
-//! The requests of the three protocols with server-side assignment, in one shape. A Streams group has one
-//! subtopology, so its tasks are the partitions of the topic. Absent: state and decisions.
+//! A common interface to the requests of the three protocols with server-side assignment. A Streams group has one
+//! subtopology, so its tasks are the partitions of the topic. Absent: member state and decisions.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use chronik_types::{ErrorCode, Uuid};
 use super::wire::{Failed, GroupWire, refused};
 use crate::clients::TOPIC;
 
-/// Longer than a run, so that only its session removes a member.
+/// This is longer than a run, so that only a session timeout removes a member.
 const REBALANCE_TIMEOUT_MS: i32 = 300_000;
 const SUBTOPOLOGY: &str = "0";
 
@@ -35,14 +35,14 @@ pub(super) struct Heartbeat {
     pub(super) epoch: i32,
     pub(super) topic: Uuid,
     pub(super) owned: Partitions,
-    /// Whether it repeats the fields that have not changed.
+    /// Whether the heartbeat repeats the fields that have not changed.
     pub(super) is_full: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct HeartbeatResponse {
     pub(super) epoch: i32,
-    /// `None` if it has not changed.
+    /// The new assignment, or `None` if it has not changed.
     pub(super) assignment: Option<Partitions>,
 }
 

@@ -1,7 +1,7 @@
-//! A member's share session with one node: it fetches records, and accepts, releases or rejects them.
+//! A member's share session with one node. The member fetches records, and accepts, releases or rejects them.
 //!
-//! The member takes the leaders from that node's own metadata, so a replaced leader keeps its clients.
-//! Until the scenario stops the clients, it also abandons records and closes its connection.
+//! The member takes the partition leaders from that node's own metadata, so a deposed leader keeps its clients. Until
+//! the scenario stops the clients, the member also abandons records and closes its connection at random.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -44,7 +44,7 @@ pub(super) struct ShareSession {
     fetched: Fetched,
     rng: Rng,
     topic: Uuid,
-    /// Of the next request.
+    /// The share session epoch of the next request.
     epoch: i32,
     /// The partitions that the node has in the session.
     partitions: Partitions,
@@ -85,7 +85,7 @@ impl ShareSession {
         }
     }
 
-    /// True in one of `cases` cases, and never after the clients were told to stop.
+    /// Returns true with a probability of one in `cases`, and never once the clients are stopping.
     fn misbehaves(&self, cases: u64) -> bool {
         !self.groups.clients.is_stopping() && self.rng.below(cases) == 0
     }
@@ -257,7 +257,7 @@ impl ShareSession {
         }
     }
 
-    /// The acknowledgements for the next request, which count as sent from now on.
+    /// Takes the acknowledgements for the next request. They count as sent from now on.
     fn take_pending(&mut self) -> Acknowledgements {
         let deliveries = &mut self.groups.observed().deliveries;
         for (partition, types) in &self.pending {
@@ -296,7 +296,7 @@ fn finishing(types: &BTreeMap<i64, i8>) -> impl Iterator<Item = i64> {
     finishing.map(|(offset, _)| *offset)
 }
 
-/// One batch for each run of consecutive offsets.
+/// Builds one acknowledgement batch for each run of consecutive offsets.
 fn batches(types: &BTreeMap<i64, i8>) -> Vec<fetch::AcknowledgementBatch> {
     let mut batches: Vec<fetch::AcknowledgementBatch> = Vec::new();
     for (&offset, &kind) in types {

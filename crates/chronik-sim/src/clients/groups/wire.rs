@@ -1,7 +1,7 @@
-//! What a group's member says on the wire, request by request: no state and no decisions.
+//! The individual requests of a group member. Absent: member state and decisions.
 //!
-//! Versions are fixed at the newest that names topics. Assignments are bytes, one a partition,
-//! since only the members have to understand them.
+//! Each API uses the newest version that identifies topics by name. An assignment has one byte per partition, since
+//! only the members have to understand its format.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,19 +15,19 @@ use chronik_verify::history::Outcome;
 
 use crate::clients::TOPIC;
 
-/// How long a member may be silent.
+/// The session timeout of a member.
 pub(super) const SESSION: Duration = Duration::from_millis(800);
-/// How long members may take to come to a new generation.
+/// The rebalance timeout: how long members may take to join a new generation.
 const REBALANCE: Duration = Duration::from_millis(1000);
 const PROTOCOL_TYPE: &str = "consumer";
 const PROTOCOL: &str = "rotating";
 
-/// Why a request came to nothing.
+/// Why a request failed.
 #[derive(Debug)]
 pub(super) enum Failed {
-    /// The coordinator said so.
+    /// The coordinator returned this error code.
     Refused(ErrorCode),
-    /// Nobody said anything.
+    /// No response arrived.
     Lost(ClientError),
 }
 
@@ -41,7 +41,7 @@ impl fmt::Display for Failed {
 }
 
 impl Failed {
-    /// What became of a commit that failed so.
+    /// The outcome in the history of a commit that failed in this way.
     pub(super) fn outcome(&self) -> Outcome {
         match self {
             Self::Refused(
@@ -54,11 +54,11 @@ impl Failed {
     }
 }
 
-/// A member's place in a generation.
+/// The result of a successful JoinGroup.
 #[derive(Clone, Debug)]
 pub(super) struct Joined {
     pub(super) generation: i32,
-    /// All members, if this one assigns.
+    /// All members of the group, if this member is the group's leader.
     pub(super) members: Option<Vec<Str>>,
 }
 
@@ -77,8 +77,8 @@ pub(super) struct GroupWire {
 }
 
 impl GroupWire {
-    /// Finds the coordinator through the first node that knows it, and connects to it. Its topic
-    /// is made if need be.
+    /// Finds the coordinator through the first node that knows it, and connects to it. The lookup creates
+    /// `__consumer_offsets` if necessary.
     pub(super) async fn connect(addresses: &[String], group: &'static str) -> Result<Self, Failed> {
         let mut last = Failed::Refused(ErrorCode::CoordinatorNotAvailable);
         for address in addresses {
@@ -129,7 +129,7 @@ impl GroupWire {
         answer.map_err(Failed::Lost)
     }
 
-    /// Joins; a member without an id is given one first, which is left in `member`.
+    /// Joins the group. A member without an id first obtains one, which is stored in `member`.
     pub(super) async fn join(&self, member: &mut Str) -> Result<Joined, Failed> {
         let mut request = m::JoinGroupRequest {
             group_id: self.group.into(),
@@ -158,7 +158,7 @@ impl GroupWire {
         })
     }
 
-    /// Gives everyone's partitions if this member leads; its own partitions.
+    /// Sends SyncGroup, with all members' assignments if this member is the leader. Returns this member's partitions.
     pub(super) async fn sync(
         &self,
         member: &Str,
@@ -206,7 +206,7 @@ impl GroupWire {
         refused(self.call(&request, 5).await?.error_code)
     }
 
-    /// Commits all or, as far as one can know, nothing.
+    /// Commits the positions. An error for any partition counts as a failure of the whole commit.
     pub(super) async fn commit(
         &self,
         member: &Str,
@@ -238,7 +238,7 @@ impl GroupWire {
         parts.try_for_each(|part| refused(part.error_code))
     }
 
-    /// The committed offsets, `None` where there is none.
+    /// Returns each partition's committed offset, or `None` for a partition without one.
     pub(super) async fn committed(
         &self,
         partitions: &[i32],

@@ -1,7 +1,7 @@
 //! A writer of transactions that misbehaves in every way that a broker has to survive.
 //!
-//! Absent: a late request with the producer's current epoch in the first protocol. It would end or join
-//! the next transaction, in Kafka too (KAFKA-17754).
+//! Absent: a late request with the producer's current epoch in protocol 1. Such a request would end or join the next
+//! transaction, in Kafka too (KAFKA-17754).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,11 +23,12 @@ pub(super) struct TransactionWriter {
     shared: TransactionClients,
     client: Client,
     producer: RecordedProducer,
-    /// Always uses the first protocol, in which only the verification guard stops a late record.
+    /// The producer for races with an abort. It always uses protocol 1, in which only the verification guard stops a
+    /// late record.
     racer: RecordedProducer,
     topics: Vec<Workload>,
     rng: Rng,
-    /// How many transactional ids it has left behind.
+    /// The number of transactional ids that this writer has abandoned.
     ids_used: u32,
 }
 
@@ -52,7 +53,8 @@ impl TransactionWriter {
             if self.shared.is_racing.load(Ordering::Relaxed) && self.rng.below(3) > 0 {
                 std::mem::swap(&mut self.producer, &mut self.racer);
                 Box::pin(self.race_with_abort()).await;
-                // The next abort with this id would also end a transaction that a late record opened.
+                // The writer switches to a new id, because the next abort with this id would hide a transaction that a
+                // late record opened by ending it too.
                 self.switch_id(TRANSACTION_TIMEOUT);
                 std::mem::swap(&mut self.producer, &mut self.racer);
                 continue;
@@ -88,7 +90,8 @@ impl TransactionWriter {
         self.producer.switch_to(id, timeout);
     }
 
-    /// Abandons a transaction with its id, or commits it at about the time at which it expires.
+    /// Abandons a transaction together with its transactional id, or commits the transaction at about the time at which
+    /// it expires.
     async fn outlast_timeout(&mut self) -> Option<()> {
         let timeout = millis(&self.rng, 100, 500);
         self.switch_id(timeout);
@@ -106,7 +109,7 @@ impl TransactionWriter {
         Some(())
     }
 
-    /// A copy of one transaction's EndTxn arrives on an old connection during the next transaction.
+    /// Sends a duplicate of one transaction's EndTxn on an old connection during the next transaction.
     async fn repeat_end_late(&mut self) -> Option<()> {
         let old = self.connect_to_coordinator().await?;
         let (topics, rng) = (&self.topics, &self.rng);
@@ -131,7 +134,8 @@ impl TransactionWriter {
         Some(())
     }
 
-    /// An abort on another connection overtakes the partitions' first records, or their verification.
+    /// Sends an abort on another connection, so that it can overtake the partitions' first records or their
+    /// verification.
     async fn race_with_abort(&mut self) -> Option<()> {
         let other = self.connect_to_coordinator().await?;
         let (input, rng) = (&self.topics[0], &self.rng);
@@ -184,7 +188,7 @@ impl TransactionWriter {
             .send(&topic.name, FIRST, record)
             .await
         {
-            // After a failure the client refuses to commit.
+            // The result is ignored, because the client refuses to commit after a failed send.
             let _ = delivery.await;
         }
         transaction
@@ -234,7 +238,7 @@ fn sender_of(transaction: &mut OpenTransaction<'_>) -> (ProducerIdentity, Transa
     (producer.identity(), producer.protocol())
 }
 
-/// A connection to a producer's coordinator that the producer does not know of.
+/// A second connection to a producer's coordinator, for requests that bypass the producer.
 struct SideConnection {
     connection: Connection,
     transactional_id: String,

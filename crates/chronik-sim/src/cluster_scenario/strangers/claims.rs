@@ -1,7 +1,7 @@
-//! What a stranger asks on the clients' listener as if it were a broker.
+//! The requests that an unauthenticated peer sends to the client listener while claiming to be a broker.
 //!
-//! Nobody is a replica there: such a fetch is refused as a whole, whatever it asks for, and what only
-//! brokers ask ends the connection. Nodes speak with each other on a listener of their own.
+//! The client listener never treats a peer as a replica. It refuses a replica fetch as a whole, and closes the
+//! connection on a request that only brokers send. Nodes communicate with each other on a separate listener.
 
 use chronik_client::{ClientError, Connection, ConnectionOptions};
 use chronik_controller::BrokerRegistration;
@@ -15,7 +15,7 @@ use chronik_types::ErrorCode;
 use super::{PATIENCE, Stranger};
 use crate::clients::TOPIC;
 
-/// The timestamp that asks for the end of a partition.
+/// The ListOffsets timestamp that requests the end of a partition.
 const LATEST: i64 = -1;
 
 impl Stranger {
@@ -28,7 +28,7 @@ impl Stranger {
         Connection::connect_with(&format!("{}:9092", self.node), options).await
     }
 
-    /// Fetches what comes next, as that broker does when it has everything or claims to.
+    /// Sends a replica fetch in the name of this broker, as if the broker were fully caught up.
     pub(super) async fn fetch_as(&self, broker: &BrokerRegistration) {
         if let Err(error) = self.try_fetch_as(broker).await {
             let text = format!("a stranger cannot fetch: {error}");
@@ -71,7 +71,8 @@ impl Stranger {
         Ok(())
     }
 
-    /// Where to fetch from: the end of each partition, or beyond it, in this leader epoch or another.
+    /// Chooses the fetch positions: the end of each partition or an offset beyond it, in the current leader epoch or
+    /// the next.
     async fn ends(
         &self,
         connection: &Connection,
@@ -112,7 +113,8 @@ impl Stranger {
         }])
     }
 
-    /// Wants to be the only one in sync, wants the broker to be shut down, or wants a vote.
+    /// Sends a request in the name of this broker: to shrink the ISR to that broker alone, to shut the broker down, or
+    /// for a Raft vote.
     pub(super) async fn ask_as(&self, broker: &BrokerRegistration) {
         let (broker_id, broker_epoch) = (broker.node.get(), epoch(broker));
         match self.rng.below(3) {
@@ -164,7 +166,7 @@ impl Stranger {
         asked.collect()
     }
 
-    /// The connection ends without an answer.
+    /// Sends a request, and reports a violation unless the connection ends without a response.
     async fn ask_in_vain<R: Request + 'static>(&self, request: &R, version: i16) {
         let Ok(connection) = self.connect_as_client().await else {
             return;
@@ -182,7 +184,7 @@ impl Stranger {
     }
 }
 
-/// What Kafka calls the epoch of a broker.
+/// Returns the broker epoch as Kafka's protocol encodes it.
 fn epoch(broker: &BrokerRegistration) -> i64 {
     i64::try_from(broker.broker_epoch.get()).unwrap_or(0)
 }

@@ -12,16 +12,16 @@ use crate::cluster_scenario::compacted;
 use crate::trouble::{coin, millis, pick};
 use crate::world::{Stuck, World};
 
-/// How long a fault waits for its moment.
+/// How long a fault waits for its trigger condition.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// Where Kafka's `TransactionLogValue` has the transaction's state, and its number for PrepareCommit.
+/// The position of the transaction's state in Kafka's `TransactionLogValue`, and the code of PrepareCommit.
 const STATE_POSITION: usize = 16;
 const PREPARE_COMMIT: u8 = 2;
 const RECORDS_BEFORE_FAULT: usize = 15;
 const STEP: Duration = Duration::from_millis(1);
 
-/// Each target with its period in milliseconds. The longest exceeds the clients' request timeout, so
-/// that a request on an old connection arrives after its retry on a new one.
+/// Each stall target with its period in milliseconds. The longest period exceeds the clients' request timeout, so that
+/// a request on an old connection arrives after its retry on a new one.
 const RANDOM_STALLS: [(Target, u64); 3] = [
     (Target::OneIn(3), 40),
     (Target::OneIn(6), 150),
@@ -49,7 +49,7 @@ pub(super) fn strike(world: &mut World<'_>, clients: &TransactionClients) -> Res
     }
 }
 
-/// Delays the coordinators' verifications or their records.
+/// Delays the coordinators' partition verifications or the replication of their records.
 pub(super) fn delay_coordinators(
     world: &mut World<'_>,
     clients: &TransactionClients,
@@ -58,7 +58,8 @@ pub(super) fn delay_coordinators(
     stall(world, clients, &COORDINATOR_STALLS)
 }
 
-/// A cluster that is still recovering from the last fault has no transactions to disturb.
+/// Waits until records are being acknowledged, because a cluster that is still recovering from the last fault has no
+/// transactions to disturb.
 fn until_records_flow(world: &mut World<'_>) -> Result<(), Stuck> {
     let target = world.recorder.acknowledged() + RECORDS_BEFORE_FAULT;
     let has_reached = |world: &World<'_>| (world.recorder.acknowledged() >= target).then_some(0);
@@ -99,8 +100,8 @@ fn leaders(world: &World<'_>) -> Vec<(usize, Replica)> {
     leaders
 }
 
-/// Stops the next coordinator that appends a record. While its records are replicated late, that is
-/// the next one that prepares a commit.
+/// Stops the next coordinator that appends a record. If `stalls` delays the coordinators' replication, only a
+/// PrepareCommit record triggers the stop.
 fn stop_coordinator(world: &mut World<'_>, stalls: Option<&mut Stalls>) -> Result<(), Stuck> {
     let mut ends: BTreeMap<(PartitionId, LeaderEpoch), Offset> = BTreeMap::new();
     let takes_any = stalls
@@ -125,7 +126,7 @@ fn prepares_commit(coordinator: &Replica, from: Offset) -> bool {
     values.any(|value| value.get(STATE_POSITION) == Some(&PREPARE_COMMIT))
 }
 
-/// Kills the machine that `victim` names or cuts its power, at once or a few milliseconds later.
+/// Kills the machine that `victim` returns or cuts its power, immediately or a few milliseconds later.
 fn stop_when(
     world: &mut World<'_>,
     mut stalls: Option<&mut Stalls>,

@@ -11,7 +11,7 @@ use crate::{Failure, Outcome};
 const FILE: &str = "schema.avsc";
 
 pub(super) struct Schemas {
-    /// In the order of the node ids.
+    /// The registry's listeners, in the order of the node ids.
     listeners: Vec<Reserved>,
     /// How many of the nodes have been started with their listener.
     pub(super) serving: usize,
@@ -20,7 +20,7 @@ pub(super) struct Schemas {
 }
 
 impl Schemas {
-    /// Gives the nodes their listeners from their next start on.
+    /// Configures a registry listener for each node, which takes effect at the node's next start.
     pub(super) fn configure(cluster: &mut Cluster) -> Result<Self, Failure> {
         let listeners = Reserved::consecutive(NODES.len())?;
         for (id, listener) in NODES.into_iter().zip(&listeners) {

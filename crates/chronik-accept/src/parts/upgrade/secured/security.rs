@@ -29,25 +29,25 @@ const SETTINGS: [(&str, &str); 5] = [
     ("super.users", "User:ANONYMOUS"),
 ];
 
-/// A node has this series once it has charged a write to the application's quota.
+/// A node exports this metric series once it has charged a write to the application's quota.
 const QUOTA_USAGE: &str = r#"chronik_quota_usage_ratio{quota="producer_byte_rate",user="app"}"#;
 
 /// The SASL_SSL listeners, and the users that were created so far.
 pub(super) struct Security<'a> {
-    /// Runs the commands. Those of the old binary must work with nodes of both releases.
+    /// The binary that runs the CLI commands. The old binary's commands must work with nodes of both releases.
     pub(super) binary: &'a Path,
-    /// Has the certificates and the password.
+    /// The folder with the certificates and the password.
     folder: TempDir,
-    /// In the order of the node ids.
+    /// The SASL_SSL listeners, in the order of the node ids.
     listeners: Vec<Reserved>,
-    /// Each may describe [`TOPIC`] and nothing else.
+    /// The users, each of which may describe [`TOPIC`] and nothing else.
     users: Vec<String>,
     /// The users, ACLs and quotas that the cluster listed after the last change.
     entries: Vec<Value>,
 }
 
 impl<'a> Security<'a> {
-    /// Creates certificates, and gives the nodes their settings. No node may be running.
+    /// Creates certificates and configures the nodes. The caller must not have started any node yet.
     pub(super) fn configure(
         setup: &Setup,
         old: &'a Path,
@@ -89,7 +89,7 @@ impl<'a> Security<'a> {
         for listener in &self.listeners {
             eventually(|| self.json(APPLICATION, listener, "topic list")).await?;
         }
-        // The quota was set last.
+        // The quota was set last, so once it is visible, the user and the ACLs are too.
         self.entries = eventually(|| self.entries_with_quota_of(APPLICATION, 0)).await?;
         Ok(())
     }
@@ -159,7 +159,7 @@ impl<'a> Security<'a> {
         Ok(())
     }
 
-    /// Runs a command in the folder of [`Self::path`].
+    /// Runs a command as the admin user, in the folder of [`Self::path`].
     pub(super) fn json_as_admin(&self, words: &str) -> Result<Value, Failure> {
         self.json(ADMIN, &self.listeners[0], words)
     }
@@ -179,10 +179,10 @@ impl<'a> Security<'a> {
         Ok(())
     }
 
-    /// The users, ACLs and quotas through one listener. Fails unless the user has a quota.
+    /// Lists the users, ACLs and quotas through one listener. Fails unless `user` has a quota.
     fn entries_with_quota_of(&self, user: &str, listener: usize) -> Result<Vec<Value>, Failure> {
         let mut entries = Vec::new();
-        // Quotas come first: once a node has this one, it has the earlier changes too.
+        // Quotas are listed first, because a node that has this user's quota has also applied all earlier changes.
         for words in ["quota list", "acl list", "user list"] {
             let listed = self.json(ADMIN, &self.listeners[listener], words)?;
             entries.extend(listed.as_array().into_iter().flatten().cloned());
@@ -228,7 +228,7 @@ impl<'a> Security<'a> {
 pub(super) struct Application {
     options: &'static str,
     process: Node,
-    /// Has its progress and its verdict.
+    /// The log file with the progress and the verdict of the process.
     log: PathBuf,
 }
 

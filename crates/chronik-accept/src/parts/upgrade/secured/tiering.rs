@@ -1,5 +1,6 @@
-//! A tiered topic of the upgraded cluster: in each phase every partition evicts new records, and serves all earlier
-//! ones. So each release continues and reads the objects of the other. With a release that has tables, the topic has one too.
+//! A tiered topic of the upgraded cluster. In each phase every partition evicts new records and serves all earlier
+//! ones, so each release extends and reads the objects that the other release wrote. If the old release supports
+//! tables, the topic also has a table.
 
 use std::path::Path;
 
@@ -21,16 +22,16 @@ const RESTORED: &str = "tiered-restored";
 const PARTITIONS: i32 = 3;
 
 pub(super) struct Tiering<'a> {
-    /// The old release's commands must work with nodes of both.
+    /// The old release's CLI, which must work with nodes of both releases.
     old: Cli<'a>,
     _store: TempDir,
     table_store: Option<TempDir>,
-    /// The values of each partition.
+    /// The values written so far, which are the same in every partition.
     written: Vec<String>,
 }
 
 impl<'a> Tiering<'a> {
-    /// Gives the nodes a store. No node may be running.
+    /// Configures an object store for the nodes. The caller must not have started any node yet.
     pub(super) fn configure(
         setup: &Setup,
         old: &'a Path,
@@ -72,7 +73,8 @@ impl<'a> Tiering<'a> {
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
         if self.written.is_empty() {
-            // Its transactions stay open for many intervals, which the status would report as a backup that is behind.
+            // The transactional topic is excluded from the backup. Its transactions stay open for many upload
+            // intervals, which the status would report as a lagging backup.
             (self.old).run(&format!(
                 "config set --topic {} chronik.remote.backup=false",
                 transactions::TOPIC

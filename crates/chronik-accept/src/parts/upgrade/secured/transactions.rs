@@ -18,7 +18,7 @@ use crate::load::{connect, in_time};
 use crate::{Failure, Outcome};
 
 pub(super) const TOPIC: &str = "ledger";
-/// One for each node to lead.
+/// The number of partitions, chosen so that each node leads one.
 const PARTITIONS: i32 = 3;
 /// The default of `transaction.max.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(900);
@@ -34,7 +34,7 @@ const TRANSACTIONS: [(&str, TransactionVersion, TransactionResult); 4] = [
 pub(super) struct OpenTransactions<'a> {
     cli: Cli<'a>,
     client: Client,
-    /// In the order of [`TRANSACTIONS`].
+    /// The producers, in the order of [`TRANSACTIONS`].
     producers: Vec<TransactionalProducer>,
     /// The values that will be committed.
     committed: BTreeSet<String>,
@@ -66,7 +66,7 @@ impl<'a> OpenTransactions<'a> {
         })
     }
 
-    /// Adds a record for each partition to every transaction. None may be visible yet.
+    /// Adds a record for each partition to every transaction, and checks that no record is visible yet.
     pub(super) async fn extend(
         &mut self,
         phase: &str,
