@@ -1,4 +1,5 @@
-//! The library's HTTP client, on hyper-util's pool: time limits, and whole responses.
+//! The HTTP client for the `object_store` crate, built on hyper-util's connection pool. It enforces time limits and
+//! reads each response completely.
 
 use std::error::Error;
 use std::time::Duration;
@@ -27,9 +28,9 @@ const METADATA_HOSTS: [&str; 3] = [
 
 use crate::errors;
 
-/// For a response to begin, and between its parts.
+/// The longest wait for a response to begin, and for each further part of its body.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// An upload gets the time that it needs at this rate.
+/// The timeout of an upload is extended by the time that the upload would take at this rate.
 const UPLOAD_BYTES_PER_SECOND_MIN: usize = 128 << 10;
 /// S3 closes a connection that is idle for 20 seconds.
 const IDLE_MAX: Duration = Duration::from_secs(15);
@@ -68,7 +69,8 @@ impl Connector {
     }
 }
 
-/// The pool's own text only names the step.
+/// Converts an error of the connection pool. It reports the error's cause, because the pool's own message names only
+/// the step that failed.
 fn of_pool(error: &legacy::Error, address: &str) -> HttpError {
     let cause = error
         .source()
@@ -108,7 +110,7 @@ impl HttpService for Connector {
             .or_insert(const { HeaderValue::from_static("chronik") });
 
         let address = url.address();
-        // Every request may be repeated: no key is written with two contents.
+        // Every request is safe to retry, because a key is never written with two different contents.
         let broken =
             |error: hyper::Error| failed(HttpErrorKind::Request, format!("{address}: {error}"));
         let silent = |_| {
@@ -125,7 +127,8 @@ impl HttpService for Connector {
         let (head, mut incoming) = response
             .map_err(|error| of_pool(&error, &address))?
             .into_parts();
-        // A server that refuses an upload early may not have read the rest of it.
+        // A server that rejects an upload early may not have read the rest of the body, so the connection must not be
+        // reused.
         if upload > 0 && !head.status.is_success() {
             connection
                 .connection_metadata()
@@ -147,7 +150,7 @@ impl HttpService for Connector {
         }
         if !head.status.is_success() {
             let summary = errors::summary(&body);
-            // As from a proxy whose store is down. It must not pass for a missing object.
+            // Such a 404 can come from a proxy whose store is down. It must not be mistaken for a missing object.
             if head.status == StatusCode::NOT_FOUND && summary.is_empty() && !body.is_empty() {
                 let text = format!(
                     "{address} responds with 404, but not as a store does; check the endpoint"

@@ -1,7 +1,7 @@
 //! Builds a bucket's client from the variables and files that each cloud's own tools read.
 //!
-//! The library would ask the instance-metadata service whenever it finds no credentials, so they are looked for
-//! here first.
+//! The `object_store` crate would query the instance-metadata service whenever it finds no credentials, so this module
+//! checks for credentials first.
 
 mod aws;
 mod encryption;
@@ -25,11 +25,12 @@ use crate::connector::Connector;
 use crate::trust::tls_config;
 use crate::{Access, Client};
 
-/// The callers repeat what fails, and report it meanwhile.
+/// Few retries are enough, because the callers retry failed requests themselves and report the failure meanwhile.
 const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 const FILE_BYTES_MAX: usize = 4 << 20;
-/// Each names a file. The errors of the library would repeat a value that is the file's content instead.
+/// The options that name a file. They are checked here because `object_store` would print the value in its error, and
+/// the value might be the file's content instead of its path.
 const FILE_OPTIONS: [&str; 9] = [
     "aws_ca_bundle",
     "aws_config_file",
@@ -42,7 +43,7 @@ const FILE_OPTIONS: [&str; 9] = [
     "google_service_account_path",
 ];
 
-/// The variables of one cloud, by their names in lower case, as the library takes them.
+/// The environment variables of one cloud, keyed by their lower-case names, as `object_store` expects.
 #[derive(Default)]
 struct Options(BTreeMap<String, String>);
 
@@ -59,7 +60,7 @@ impl Options {
         options
     }
 
-    /// As [`Self::named`], and fails for a file that is missing.
+    /// Like [`Self::named`], but fails if an option names a file that does not exist.
     fn of(access: &Access, prefix: &str) -> Result<Self, String> {
         let options = Self::named(access, prefix);
         let is_no_file = |name: &&str| {
@@ -76,7 +77,7 @@ impl Options {
         }
     }
 
-    /// The library panics on a value that fits into no header or host name.
+    /// Rejects values that are invalid in a header or a host name, because `object_store` panics on them.
     fn check(&self) -> Result<(), String> {
         let is_invalid = |(name, value): &(&String, &String)| match name.as_str() {
             "aws_region" => !value
@@ -97,7 +98,8 @@ impl Options {
         self.0.get(name)
     }
 
-    /// Sets an option that is not set. Secrets that were made with `echo` end in a line break.
+    /// Sets an option unless it is already set. The value is trimmed, because a secret that was created with `echo`
+    /// ends in a line break.
     fn or(&mut self, name: &str, value: Option<impl AsRef<str>>) {
         let value = value.map(|value| value.as_ref().trim().to_owned());
         if let Some(value) = value.filter(|value| !value.is_empty()) {
@@ -105,7 +107,7 @@ impl Options {
         }
     }
 
-    /// Whether all options of one of these sets are given.
+    /// Whether at least one of the `sets` has all its options set.
     fn has_any(&self, sets: &[&[&str]]) -> bool {
         (sets.iter()).any(|names| names.iter().all(|name| self.0.contains_key(*name)))
     }
@@ -196,7 +198,7 @@ fn require(is_found: bool, access: &Access, variables: &str) -> Result<(), Strin
     }
 }
 
-/// The library panics on some endpoints that are no URL.
+/// Rejects an endpoint that is not a URL, because `object_store` panics on some such endpoints.
 fn check_endpoint(endpoint: Option<&String>, variable: &str) -> Result<(), String> {
     match endpoint.is_none_or(|url| chronik_http::Url::parse(url).is_some()) {
         true => Ok(()),
@@ -215,7 +217,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     chronik_io::text::decode_config(&bytes).map_err(|error| unreadable(&error))
 }
 
-/// The library would report a field that is missing.
+/// Rejects unsupported types of Google credentials. `object_store` would only report a missing field.
 fn check_google_type(text: &str, variable: &str) -> Result<(), String> {
     let json = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
     match json["type"].as_str() {
@@ -261,7 +263,7 @@ fn google(access: &Access) -> Result<Options, String> {
     Ok(options)
 }
 
-/// Adds the options that have other names or are part of a connection string, and returns the account's name.
+/// Fills in the options that are given under other names or in a connection string. Returns the account name.
 fn complete_azure(options: &mut Options) -> Result<String, String> {
     let connection = options
         .get("azure_storage_connection_string")
@@ -273,7 +275,7 @@ fn complete_azure(options: &mut Options) -> Result<String, String> {
             .filter_map(|pair| pair.split_once('='));
         (pairs.find(|pair| pair.0.trim().eq_ignore_ascii_case(name))).map(|pair| pair.1.to_owned())
     };
-    // The names of the `az` command, and the parts of a connection string.
+    // Each entry has an option, its variable name in the `az` command, and its field in a connection string.
     for (name, variable, field) in [
         (
             "azure_storage_account_name",
@@ -299,7 +301,7 @@ fn complete_azure(options: &mut Options) -> Result<String, String> {
         let value = options.get(variable).cloned().or_else(|| part(field));
         options.or(name, value);
     }
-    // A connection string with a signature names the account only in its endpoint.
+    // A connection string with a shared access signature names the account only in its endpoint.
     let endpoint = options
         .get("azure_storage_endpoint")
         .and_then(|url| chronik_http::Url::parse(url));
@@ -321,7 +323,7 @@ fn complete_azure(options: &mut Options) -> Result<String, String> {
     Ok(account)
 }
 
-/// The account's host for Data Lake Storage. It reads no file.
+/// Returns the account's host name for Data Lake Storage, without reading any file.
 pub(crate) fn azure_dfs_host(access: &Access) -> Option<String> {
     let mut options = Options::named(access, "AZURE_");
     let account = complete_azure(&mut options).ok()?;

@@ -1,21 +1,21 @@
-//! What an operator sees of a failed request.
+//! Turns failed requests into error messages for operators.
 //!
-//! S3 and Azure repeat the request's headers, with session tokens, in the body of an error, and a URL can have
-//! a signature. So only the body's code and message are kept, and no URL.
+//! S3 and Azure repeat the request's headers, including session tokens, in the body of an error, and a URL can contain
+//! a signature. So a message keeps only the error code and text from the body, and no URL.
 
 use std::io;
 
 use crate::Access;
 
-/// In the place of a store's name in the library's errors.
+/// The value of the `store` field in an `object_store` error that comes from `credential_process`.
 pub(crate) const PROCESS: &str = "credential_process";
 const FIELD_CHARS_MAX: usize = 200;
-/// Parts of the names of variables whose values are secret.
+/// A variable whose name contains one of these words has a secret value.
 const SECRET_NAMES: [&str; 5] = ["SECRET", "TOKEN", "KEY", "SAS", "CONNECTION_STRING"];
-/// A shorter value would also match ordinary words.
+/// Shorter values are not redacted, because they would also match ordinary words.
 const SECRET_BYTES_MIN: usize = 8;
 
-/// The code and the message in the XML or JSON body of an error response.
+/// Extracts the code and the message from the XML or JSON body of an error response.
 pub(crate) fn summary(body: &[u8]) -> String {
     let body = String::from_utf8_lossy(body);
     let field = |(start, end): (&str, char)| {
@@ -39,7 +39,7 @@ pub(crate) fn summary(body: &[u8]) -> String {
         .join(": ")
 }
 
-/// Replaces the values of secret variables.
+/// Replaces the values of secret variables in `text` with `[hidden]`.
 pub(crate) fn hidden(mut text: String, access: &Access) -> String {
     for (name, value) in &access.variables {
         let is_secret =
@@ -51,7 +51,8 @@ pub(crate) fn hidden(mut text: String, access: &Access) -> String {
     text
 }
 
-/// The library has no variant for status 416.
+/// Whether the requested range is beyond the object's end. This checks the error's text, because `object_store` has no
+/// variant for status 416.
 pub(crate) fn is_beyond_end(error: &object_store::Error) -> bool {
     error.to_string().contains("status code: 416")
 }
@@ -65,7 +66,7 @@ pub(crate) fn of_request(error: &object_store::Error, access: &Access) -> io::Er
         return io::Error::other(hidden(format!("{PROCESS} {source}"), access));
     }
     let whole = error.to_string();
-    // The library writes "Error performing <method> <URL> in <time> - <cause>".
+    // `object_store` writes "Error performing <method> <URL> in <time> - <cause>".
     let request = whole
         .split_once("Error performing ")
         .and_then(|(_, rest)| rest.split_once(" - "));

@@ -1,4 +1,4 @@
-//! The credentials that S3 would get, for another service of AWS.
+//! Provides the credentials that are used for S3 to other AWS services.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use object_store::aws::AwsCredentialProvider;
 
 use crate::{Access, credentials, errors};
 
-/// After this time the files are read again, because their keys may have been rotated.
+/// After this time the credential files are read again, because their keys may have been rotated.
 const AGE_MAX: Duration = Duration::from_secs(300);
 
-/// An access key. It has no `Debug`.
+/// An AWS access key. It does not implement `Debug`, because it holds a secret.
 pub struct AwsKeys {
     /// The access key id.
     pub id: String,
@@ -23,12 +23,12 @@ pub struct AwsKeys {
     pub token: Option<String>,
 }
 
-/// Where the variables and profiles of AWS say that the keys come from.
+/// The source of credentials that the AWS environment variables and profiles select.
 pub struct AwsIdentity {
     access: Access,
     clock: Clock,
     provider: Mutex<(AwsCredentialProvider, Instant)>,
-    /// As the variables or the profile set it.
+    /// The region, if the environment variables or the profile set one.
     pub region: Option<String>,
 }
 
@@ -39,7 +39,7 @@ fn find(access: &Access) -> Result<(AwsCredentialProvider, Option<String>), Stri
 }
 
 impl AwsIdentity {
-    /// Makes no request yet. Fails if nothing names credentials.
+    /// Finds the source of credentials, without making a request. Fails if no credentials are configured.
     pub fn new(access: Access) -> Result<Self, String> {
         let ((provider, region), clock) = (find(&access)?, Clock::real());
         Ok(Self {
@@ -50,7 +50,7 @@ impl AwsIdentity {
         })
     }
 
-    /// The present keys. The error has no secret.
+    /// Returns the current keys. An error never contains a secret.
     pub async fn keys(&self) -> Result<AwsKeys, String> {
         let (mut provider, found_at) = self.provider.lock().clone();
         if self.clock.now().since(found_at) > AGE_MAX {

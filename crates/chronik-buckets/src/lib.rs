@@ -1,7 +1,8 @@
-//! Stores in S3, Google Cloud Storage and Azure Blob Storage, through the `object_store` crate.
+//! Object stores in S3, Google Cloud Storage and Azure Blob Storage, accessed through the `object_store` crate.
 //!
-//! Keeps: no error has a secret, and no request goes to instance metadata unless that is allowed. Hashing, TLS
-//! and the reading of credentials run on a thread of the store's own. Absent: SOCKS proxies and multipart uploads.
+//! Keeps: no error contains a secret, and no request goes to the instance-metadata service unless that is allowed.
+//! Hashing, TLS and the reading of credentials run on the store's own thread. Absent: SOCKS proxies and multipart
+//! uploads.
 
 mod connector;
 mod credentials;
@@ -34,11 +35,11 @@ pub use self::identity::{AwsIdentity, AwsKeys};
 pub struct Access {
     /// The process's environment.
     pub variables: BTreeMap<String, String>,
-    /// Whether the machine's own identity may be used if the variables and files name no other.
+    /// Whether the machine's own identity may be used if the variables and files configure no other credentials.
     pub allows_instance_credentials: bool,
 }
 
-/// Makes no request yet. Missing credentials fail each request, and not this call.
+/// Opens a store without making a request. If credentials are missing, each request fails, but this call does not.
 #[must_use]
 pub fn open(url: &StoreUrl, access: Access) -> Store {
     match url {
@@ -57,7 +58,7 @@ pub fn open(url: &StoreUrl, access: Access) -> Store {
     }
 }
 
-/// As [`open`] for files that other programs read.
+/// Like [`open`], but for files that other programs read.
 #[must_use]
 pub fn open_shared(url: &StoreUrl, access: Access) -> Store {
     match url {
@@ -70,14 +71,14 @@ type Client = Arc<dyn object_store::ObjectStore>;
 
 struct BucketStore {
     shared: Arc<Shared>,
-    /// The thread ends when the sender is dropped.
+    /// The store's thread, which ends when the sender is dropped.
     thread: OnceLock<Result<(Handle, oneshot::Sender<()>), String>>,
 }
 
 struct Shared {
     bucket: Bucket,
     access: Access,
-    /// Built again after a failure, so that rotated credential files are read.
+    /// The client, which is rebuilt after a failure so that rotated credential files are read.
     client: Mutex<Option<Client>>,
 }
 
@@ -92,7 +93,7 @@ fn start_thread() -> io::Result<(Handle, oneshot::Sender<()>)> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build()?;
     let handle = runtime.handle().clone();
-    // Not dropped in the caller's task if the thread cannot start: that would panic.
+    // If the thread cannot start, the runtime is leaked, because dropping it in the caller's task would panic.
     let runtime = std::mem::ManuallyDrop::new(runtime);
     chronik_io::thread::spawn("remote-store", move || {
         let runtime = std::mem::ManuallyDrop::into_inner(runtime);
@@ -113,7 +114,7 @@ impl Shared {
     }
 }
 
-/// The metadata of an object that has the MD5 of what was sent.
+/// The object metadata attribute that holds the MD5 of the uploaded bytes.
 fn sent_md5() -> Attribute {
     Attribute::Metadata("chronikmd5".into())
 }
@@ -137,13 +138,14 @@ impl BucketStore {
                 let result = request(Arc::clone(&client), path).await;
                 result.map_err(|error| errors::of_request(&error, &shared.access))
             };
-            // The store's responses are input, so a panic of their parser fails only the request.
+            // The store's responses are untrusted input, so a panic in the response parser must fail only this request.
             let result = chronik_io::task::isolated(attempt)
                 .await
                 .unwrap_or_else(failed);
             let answers = [io::ErrorKind::NotFound, io::ErrorKind::AlreadyExists];
             if (result.as_ref()).is_err_and(|error| !answers.contains(&error.kind())) {
-                // Once for all its requests, or each would run `credential_process`.
+                // Discards the client only if it is still the current one. Otherwise every failed request would cause
+                // another run of `credential_process`.
                 shared
                     .client
                     .lock()
@@ -182,7 +184,8 @@ impl ObjectStore for BucketStore {
         }
         self.run(key, async move |client, path| {
             let hashed = parts.clone();
-            // The store's one thread would otherwise limit the uploads.
+            // Hashing runs on a blocking thread, because the store's single thread would otherwise limit upload
+            // throughput.
             let digest = chronik_io::task::blocking(move || {
                 hashed.iter().fold(Md5::new(), Md5::chain_update).finalize()
             })

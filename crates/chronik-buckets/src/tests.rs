@@ -1,4 +1,4 @@
-//! Requests and errors against a scripted server on loopback. The client test `backup.restores` has real stores.
+//! Tests requests and errors against a scripted server on loopback. The client test `backup.restores` uses real stores.
 
 mod access;
 
@@ -7,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::*;
 
-/// Responds to each request as `script` says, and keeps the requests' heads.
+/// A server that responds to each request as its script says, and records the request heads.
 struct Server {
     url: String,
     heads: Arc<Mutex<Vec<String>>>,
@@ -33,7 +33,7 @@ impl Server {
         self.store_with(url, variables, false)
     }
 
-    /// Every address that the library could use is this server's.
+    /// Opens a store in which every configurable endpoint of `object_store` points to this server.
     fn store_with(
         &self,
         url: &str,

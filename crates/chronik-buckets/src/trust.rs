@@ -1,4 +1,4 @@
-//! The certificates that verify a bucket.
+//! The root certificates that verify the TLS server of a bucket.
 
 use std::sync::Arc;
 
@@ -6,7 +6,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
-/// Trusts the bundle's certificates, or else the system's. The container image has none, and gets Mozilla's.
+/// Builds a TLS configuration that trusts the bundle's certificates, or else the system's. If the system has none, as
+/// in the container image, it trusts Mozilla's root certificates.
 pub(crate) fn tls_config(bundle: Option<&String>) -> Result<ClientConfig, String> {
     #[expect(
         deprecated,

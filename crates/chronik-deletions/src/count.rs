@@ -1,7 +1,7 @@
 //! Counts the records that a change of settings would delete.
 //!
-//! A count is of offsets, so it includes transaction markers and what compaction has removed. A partition that
-//! cannot be counted is reported, and never taken for empty.
+//! The counts are offset ranges, so they include transaction markers and records that compaction has removed. A
+//! partition that cannot be counted is reported, and never treated as empty.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub struct Deletion {
     pub(crate) topic: String,
     cause: &'static str,
     pub(crate) records: i64,
-    /// All that the counted partitions have.
+    /// The total number of records in the partitions that could be counted.
     pub(crate) of_records: i64,
     pub(crate) uncounted_partitions: usize,
     pub(crate) text: String,
@@ -29,14 +29,14 @@ pub struct Deletion {
 
 type Offsets = BTreeMap<NamedPartition, i64>;
 
-/// Leaves out what deletes nothing now. The largest deletion is the first.
+/// Counts the deletions, and returns them with the largest first. A cause that deletes nothing at present is omitted.
 pub(crate) async fn count(
     client: &Client,
     topics: &Topics,
     causes: &BTreeMap<String, Vec<Cause>>,
     unavailable: &mut Unavailable,
 ) -> Vec<Deletion> {
-    // A change has few different causes, however many topics it affects.
+    // Topics are grouped by cause, because a change has few distinct causes however many topics it affects.
     let mut by_cause = BTreeMap::<Cause, Topics>::new();
     for (name, topic) in topics {
         for cause in causes.get(name).into_iter().flatten() {
@@ -119,7 +119,8 @@ async fn count_records(
                 &client.replica_sizes(None, unavailable).await,
                 limit,
             );
-            // Records differ in size, so a few bytes can hold almost all of them.
+            // A partition above the limit counts as losing all its records. Records differ in size, so a few excess
+            // bytes can contain almost all of them.
             let kept = excess.iter().filter_map(|(key, bytes)| {
                 let offsets = if *bytes > 0 { &ends } else { &starts };
                 Some((key.clone(), *offsets.get(key)?))
@@ -146,7 +147,7 @@ async fn count_records(
             match (starts.get(&key), kept.get(&key), ends.get(&key)) {
                 (Some(start), Some(kept), Some(end)) => {
                     let start = firsts.get(&key).map_or(start, |first| first.max(start));
-                    // A search by time finds -1 if all records are older.
+                    // A lookup by timestamp returns -1 if all records are older.
                     let kept = if *kept < 0 { end } else { kept.min(end) };
                     deletion.excess_bytes += excess.get(&key).unwrap_or(&0);
                     deletion.records += (kept - start).max(0);
@@ -182,7 +183,7 @@ impl Deletion {
     }
 }
 
-/// By how much each partition of a known size exceeds `limit`.
+/// Returns the number of bytes by which each partition exceeds `limit`. Partitions of unknown size are omitted.
 fn excess_bytes(topics: &Topics, sizes: &Sizes, limit: u64) -> BTreeMap<NamedPartition, u64> {
     let partitions = topics.iter().flat_map(|(name, topic)| {
         topic

@@ -1,7 +1,7 @@
-//! Why a change of settings makes topics keep less.
+//! Finds the causes for which a change of settings makes topics delete records.
 //!
-//! Each node has its own defaults, and any replica can become the leader. So the change is applied to the
-//! settings of each node, and the strongest cause counts.
+//! Each node has its own defaults, and any replica can become the leader. So the change is evaluated against the
+//! settings of each node, and the cause that deletes most is reported.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,8 @@ use crate::retention::{Cause, Retention};
 const TOPICS_PER_REQUEST: usize = 500;
 const TOPIC_RESOURCE: i8 = 2;
 
-/// The name under which `target` has a topic's setting.
+/// The name of the topic setting `name` at the level of `target`. For a broker or the cluster, this is the broker
+/// synonym.
 fn name_at(target: &ConfigTarget, name: &'static str) -> Option<&'static str> {
     match target {
         ConfigTarget::Topic(_) => Some(name),
@@ -32,7 +33,7 @@ fn name_at(target: &ConfigTarget, name: &'static str) -> Option<&'static str> {
     }
 }
 
-/// The change of a topic's setting, if there is one.
+/// Returns the last of `changes` that affects the topic setting `name`, if any.
 fn change_of<'a>(
     name: &'static str,
     target: &ConfigTarget,
@@ -47,7 +48,7 @@ pub fn affects_topics(target: &ConfigTarget, changes: &[ConfigChange]) -> bool {
     Retention::names().any(|name| change_of(name, target, changes).is_some())
 }
 
-/// By topic, with at most one cause of each kind.
+/// Returns the causes of deletion for each topic, with at most one cause of each kind.
 pub(crate) async fn causes(
     client: &Client,
     topics: &Topics,
@@ -67,7 +68,7 @@ pub(crate) async fn causes(
         let requests = responding.map(|node| (*node, request(names))).collect();
         for (_, response) in client.ask_each(requests, 4, unavailable).await {
             for topic in &response.results {
-                // It was deleted meanwhile, or is too new for this node.
+                // The topic was deleted meanwhile, or this node does not know it yet.
                 if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
                     continue;
                 }
@@ -128,12 +129,13 @@ fn value(
     all: &[(&ConfigTarget, &[ConfigChange])],
 ) -> Option<String> {
     let row = topic_config(name)?;
-    // Some are listed only where they are set.
+    // Some settings are listed only if they are set.
     let listed = topic
         .configs
         .iter()
         .filter(|config| config.name.as_str() == name);
-    // Kafka's value can come from `log.retention.hours`, which is not among the synonyms.
+    // An unchanged setting uses its effective value, because Kafka can derive that from `log.retention.hours`, which is
+    // not among the synonyms.
     let in_force = listed.clone().find_map(|config| config.value.as_deref());
     if in_force.is_some()
         && all
@@ -142,13 +144,13 @@ fn value(
     {
         return in_force.map(str::to_owned);
     }
-    // Synonyms of other names, such as `log.retention.hours`, have other units.
+    // Synonyms with other names, such as `log.retention.hours`, are skipped because they have other units.
     let synonyms = listed
         .flat_map(|config| &config.synonyms)
         .filter(|synonym| {
             synonym.name.as_str() == name || Some(synonym.name.as_str()) == row.broker_synonym
         });
-    // The source with the lowest number applies.
+    // The config source with the lowest number takes precedence.
     let by_source = synonyms.map(|synonym| (synonym.source, synonym.value.as_deref()));
     let mut by_source: BTreeMap<_, _> = by_source.collect();
     for (target, changes) in all {

@@ -1,9 +1,9 @@
-//! What a change would delete, for the commands and the console.
+//! Previews which data a change would delete. The commands and the console use this crate.
 //!
 //! ```text
 //! changed settings ─► each topic's causes ─► counts of records and rows ─► sentences
 //! ```
-//! Keeps: it changes nothing, and what cannot be counted is named.
+//! Keeps: a preview changes nothing, and reports any data that it could not count.
 //! Absent: the restore window, whose preview needs the store (`ShorterWindow`).
 
 mod count;
@@ -27,26 +27,26 @@ pub use self::effects::affects_topics;
 use self::retention::Cause;
 pub use self::text::{describe_trim, short_retentions};
 
-/// What is deleted now.
+/// The data that a change would delete immediately.
 #[derive(Serialize, Default, Debug)]
 pub struct Preview {
-    /// The largest is the first.
+    /// The deletions, with the largest first.
     pub deletions: Vec<Deletion>,
     pub warnings: Vec<String>,
     /// How many of the warnings are about a node that did not respond.
     #[serde(skip)]
     pub silent_nodes: usize,
     pub unavailable: Unavailable,
-    /// For a change of settings, what [`topics_at_risk`] returns.
+    /// For a change of settings, the result of [`topics_at_risk`].
     #[serde(skip)]
     pub at_risk: Vec<String>,
-    /// Warnings about what else can be lost from now on, whether or not anything is due.
+    /// Warnings about data that the change can cause to be lost later, even if nothing is deleted now.
     #[serde(skip)]
     pub later_losses: Vec<String>,
 }
 
 impl Preview {
-    /// Of valid changes, for those of `topics` that they apply to.
+    /// Previews a change of settings for the affected topics among `topics`. The changes must be valid.
     pub async fn of_settings(
         client: &Client,
         topics: &Topics,
@@ -56,7 +56,7 @@ impl Preview {
         Self::of_combined_settings(client, topics, target, changes, &BTreeMap::new()).await
     }
 
-    /// As [`Self::of_settings`], while topics also change their own settings.
+    /// Like [`Self::of_settings`], but also applies the per-topic changes in `of_topics`.
     pub async fn of_combined_settings(
         client: &Client,
         topics: &Topics,
@@ -105,7 +105,7 @@ impl Preview {
         Ok(preview)
     }
 
-    /// Of deleting these topics.
+    /// Previews the deletion of these topics.
     pub async fn of_topics(client: &Client, topics: &Topics) -> Self {
         let mut preview = Self::of_cause(client, topics, Cause::TopicDeleted).await;
         let tables = tables_of(client, &Vec::from_iter(topics.keys().cloned())).await;
@@ -125,7 +125,7 @@ impl Preview {
         preview
     }
 
-    /// Of a retention that begins to apply to a table's rows.
+    /// Previews the effect of applying `retention` to the rows of these topics' tables.
     pub async fn of_table_retention(client: &Client, topics: &Topics, retention: Duration) -> Self {
         Self::of_cause(client, topics, Cause::RowAge(retention)).await
     }
@@ -147,7 +147,7 @@ impl Preview {
         preview
     }
 
-    /// For a terminal.
+    /// Formats the preview as lines for a terminal.
     pub fn lines(&self) -> Vec<String> {
         const SHOWN_MAX: usize = 10;
         let (shown, rest) = self.deletions.split_at(SHOWN_MAX.min(self.deletions.len()));
@@ -161,7 +161,8 @@ impl Preview {
     }
 }
 
-/// Those of `topics` that keep fewer records after the changes. The backup should get their records first.
+/// Returns the topics among `topics` that keep fewer records after the changes. Their records should be uploaded to the
+/// backup first.
 pub async fn topics_at_risk(
     client: &Client,
     topics: &Topics,
@@ -185,7 +186,8 @@ fn needing_upload(mut causes: BTreeMap<String, Vec<Cause>>) -> Vec<String> {
     causes.into_keys().collect()
 }
 
-/// A warning for each of these topics whose table may not catch up in the seconds for which a deletion waits.
+/// Returns a warning for each of these topics whose table lags. A deletion waits only seconds for a table, so the table
+/// may not catch up in time.
 pub async fn lagging_tables(client: &Client, topics: &[String]) -> Vec<String> {
     tables_of(client, topics)
         .await
@@ -201,7 +203,8 @@ async fn tables_of(client: &Client, topics: &[String]) -> Vec<TableStatus> {
     }
 }
 
-/// What an internal topic holds; `None` for all others. It is deleted only by force.
+/// Describes the data that is lost if an internal topic is deleted, which requires force. Returns `None` for other
+/// topics.
 pub fn lost_with(topic: &str) -> Option<&'static str> {
     match topic {
         "__consumer_offsets" => Some("all consumer groups and their committed offsets"),
@@ -211,7 +214,8 @@ pub fn lost_with(topic: &str) -> Option<&'static str> {
     }
 }
 
-/// Why DeleteRecords would refuse the topic, which it does without a reason.
+/// Returns the reason why DeleteRecords would reject the topic, if any. The DeleteRecords response itself gives no
+/// reason.
 pub async fn trim_obstacle(
     client: &Client,
     topic: &str,

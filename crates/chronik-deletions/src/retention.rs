@@ -1,4 +1,4 @@
-//! Which changes of a topic's settings delete records that it would have kept. No I/O.
+//! Decides which changes of a topic's settings delete records that the topic would otherwise have kept. Absent: I/O.
 
 use std::time::Duration;
 
@@ -15,30 +15,30 @@ pub(crate) struct Retention {
     tombstone_ms: Option<u64>,
     compaction_lag_ms: Option<u64>,
     elects_uncleanly: bool,
-    /// Of a table that is on.
+    /// The retention of the table's rows, if the topic's table is enabled.
     row_ms: Option<u64>,
 }
 
-/// Why a change deletes records. Of two causes of one kind, the lesser deletes more.
+/// The reason why a change deletes records. Of two causes of the same kind, the one that sorts lower deletes more.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Cause {
     /// Tiered storage is turned off, which deletes the evicted records.
     Untiered,
-    /// The records that are older than this.
+    /// Retention deletes the records that are older than this.
     Age(Duration),
-    /// The records beyond this size of a partition.
+    /// Retention deletes the records that exceed this partition size.
     Size(u64),
     /// Compaction begins, or removes records sooner.
     Compaction,
-    /// A partition without a leader gets one that is out of sync.
+    /// An out-of-sync replica can become the leader of a leaderless partition.
     UncleanElection,
-    /// The rows of the topic's table that are older than this.
+    /// The topic's table deletes the rows that are older than this.
     RowAge(Duration),
     TopicDeleted,
 }
 
 impl Cause {
-    /// Whether an upload to the backup can save what goes.
+    /// Whether an upload to the backup can save the data that this cause deletes.
     pub(crate) const fn needs_upload(self) -> bool {
         match self {
             Self::Untiered

@@ -1,4 +1,4 @@
-//! Deletions as sentences, with each time and duration as it was understood.
+//! Describes deletions in sentences. Each sentence shows how the times and durations in the input were interpreted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,11 @@ use chronik_types::words::{counted, some_of, span};
 use crate::Deletion;
 use crate::retention::Cause;
 
-/// Days, hours or seconds that are taken for milliseconds are below it, up to 41 days in seconds.
+/// A shorter retention was probably given in days, hours or seconds instead of milliseconds. This threshold catches
+/// values in seconds up to 41 days.
 const PLAUSIBLE_AGE_MIN: Duration = Duration::from_secs(3_600);
 
-/// In the largest unit that rounds nothing.
+/// Formats a duration in the largest unit that needs no rounding.
 fn exact(duration: Duration) -> String {
     let millis = duration.as_millis();
     let units = [
@@ -38,7 +39,7 @@ fn number_of(count: i64, noun: &str) -> String {
     counted(count.try_into().unwrap_or(0), noun)
 }
 
-/// `cutoff_ms` is the time before which an age deletes.
+/// Describes one deletion. For a cause that is based on age, data older than `cutoff_ms` is deleted.
 pub(crate) fn describe(deletion: &Deletion, cause: Cause, cutoff_ms: i64) -> String {
     let Deletion {
         topic,
@@ -112,7 +113,7 @@ pub(crate) fn describe(deletion: &Deletion, cause: Cause, cutoff_ms: i64) -> Str
     }
 }
 
-/// Of the causes that no upload to the backup can forestall.
+/// Returns warnings for the causes whose losses an upload to the backup cannot prevent.
 pub(crate) fn later_losses(causes: &BTreeMap<String, Vec<Cause>>) -> Vec<String> {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for (name, cause) in causes
@@ -167,7 +168,7 @@ pub fn short_retentions(changes: &[ConfigChange]) -> Vec<String> {
     changes.iter().filter_map(warning).collect()
 }
 
-/// `None` if the trim deletes nothing.
+/// Describes the records that a trim deletes. Returns `None` if it deletes nothing.
 pub fn describe_trim(
     topic: &str,
     trims: &[PlannedTrim],
@@ -205,7 +206,7 @@ pub fn describe_trim(
     ))
 }
 
-/// If the table may not get the records before they are deleted.
+/// Returns a warning if the table may not receive the records before they are deleted.
 pub(crate) fn lagging(table: &TableStatus) -> Option<String> {
     let lag = table
         .lag_offsets
@@ -217,7 +218,7 @@ pub(crate) fn lagging(table: &TableStatus) -> Option<String> {
     })
 }
 
-/// If the end of the table's writer would leave erased rows in the store.
+/// Returns a warning if stopping the table's writer would leave erased rows in the store.
 pub(crate) fn unswept(table: &TableStatus) -> Option<String> {
     let (topic, until) = (&table.topic, rfc3339(table.erased_until_ms?));
     Some(format!(

@@ -8,7 +8,7 @@ use chronik_types::words::some_of;
 const LINES_MAX: usize = 10;
 
 pub(crate) fn describe(topics: &[String], clients: &ClientList) -> Vec<String> {
-    // A command of this program that has ended will not miss the topic.
+    // An earlier `chronik` command that has already exited does not count as a user of the topic.
     let users = clients
         .items
         .iter()

@@ -20,26 +20,26 @@ use crate::url::Url;
 const BODY_MIB_MAX: usize = 1;
 const REDIRECTS_MAX: usize = 5;
 
-/// The settings of requests.
+/// An HTTP client, which holds the settings for its requests.
 #[derive(Clone)]
 pub struct Client {
     /// Verifies the server of an `https` URL.
     pub tls: Option<Arc<ClientConfig>>,
-    /// The limit for one call, from the name lookup to the last byte.
+    /// The time limit for one call, from the name lookup to the last byte.
     pub timeout: Duration,
-    /// Only the requests to an identity provider and alerts use them.
+    /// The proxies to connect through. Only requests to an identity provider and alerts use proxies.
     pub proxies: Proxies,
 }
 
 /// A request to a REST API.
 pub struct JsonRequest<'a> {
-    /// Such as `GET`.
+    /// The HTTP method, such as `GET`.
     pub method: &'a str,
     /// The value of the `Authorization` header.
     pub authorization: Option<&'a str>,
     /// JSON text.
     pub body: Option<String>,
-    /// The limit for the response's body.
+    /// The maximum size of the response body, in MiB.
     pub response_mib_max: usize,
 }
 
@@ -193,7 +193,7 @@ impl Client {
         }
     }
 
-    /// Whether a request passes a proxy.
+    /// Whether a request to `url` goes through a proxy.
     pub(crate) fn is_proxied(&self, url: &Url) -> bool {
         self.dialer().proxy(&url.0).is_some()
     }

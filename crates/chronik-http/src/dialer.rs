@@ -1,4 +1,4 @@
-//! Opens every HTTP connection: with TLS, and through the proxy that the variables name.
+//! Opens all HTTP connections, with TLS if needed, and through the proxy that the environment variables name.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -25,7 +25,8 @@ use tower_service::Service;
 use crate::url::Url;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// They have the credentials of this machine or container, which a proxy could not fetch and must not see.
+/// The cloud metadata services are never proxied. They serve the credentials of this machine or container, which a
+/// proxy could not fetch and must not see.
 const NEVER_PROXIED: &str = "169.254.0.0/16,fd00:ec2::/64,metadata.google.internal";
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -35,7 +36,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 /// An open connection.
 pub struct Stream {
     io: TokioIo<Box<dyn Socket>>,
-    /// Whether a proxy reads the requests, which then have the whole URL.
+    /// Whether the requests go to a forward proxy without a tunnel, and so must carry the absolute URL.
     pub(crate) is_forwarded: bool,
 }
 
@@ -102,22 +103,23 @@ impl Proxies {
     /// Every connection is direct.
     pub const NONE: Self = Self(None);
 
-    /// Those of `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
+    /// Reads the proxies from `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
     pub fn of(variables: &BTreeMap<String, String>) -> Self {
         Self(proxies(variables).map(Arc::new))
     }
 }
 
-/// The connector of a single request, or of hyper's pool.
+/// Opens connections, either for a single request or for hyper's pool.
 #[derive(Clone)]
 pub struct Dialer {
-    /// Verifies the server of an `https` URL, and such a proxy.
+    /// The TLS configuration that verifies a server or a proxy with an `https` URL.
     pub tls: Option<Arc<ClientConfig>>,
-    /// See [`Proxies`].
+    /// The proxies to connect through; see [`Proxies`].
     pub proxies: Proxies,
 }
 
-/// The library would connect directly in place of a proxy that it cannot parse. With this value, connecting fails.
+/// Replaces a proxy URL that cannot be parsed with one that makes connecting fail. Otherwise the library would ignore
+/// the proxy and connect directly.
 fn usable(proxy: &str) -> &str {
     let probe = Matcher::builder().all(proxy).build_lossy();
     match proxy.is_empty() || probe.intercept(&Uri::from_static("http://store")).is_some() {
@@ -126,7 +128,7 @@ fn usable(proxy: &str) -> &str {
     }
 }
 
-/// As in curl, a name in lower case wins.
+/// Builds the proxy matcher from the environment variables. As in curl, a lower-case name takes precedence.
 fn proxies(variables: &BTreeMap<String, String>) -> Option<Matcher> {
     let get = |name: &str| {
         let values = [name.to_ascii_lowercase(), name.to_owned()].map(|name| variables.get(&name));
@@ -152,7 +154,8 @@ impl Dialer {
         self.proxies.0.as_ref()?.intercept(uri)
     }
 
-    /// The header for a request that a proxy reads. A tunnel gets it when it is opened.
+    /// The `Proxy-Authorization` value for a plain HTTP request through a proxy. For HTTPS, the credentials are sent
+    /// when the tunnel is opened.
     pub fn proxy_login(&self, uri: &Uri) -> Option<HeaderValue> {
         let proxy = self
             .proxy(uri)

@@ -1,10 +1,10 @@
-//! Why a request has no response.
+//! The errors of an HTTP request that got no usable response.
 
 use std::error::Error;
 use std::time::Duration;
 use std::{fmt, io};
 
-/// A failed request. A response with an error status is not one.
+/// A failed request. A response with an error status does not count as a failure.
 #[derive(Debug)]
 pub enum HttpError {
     /// The name lookup, the socket or TLS failed.
@@ -15,7 +15,7 @@ pub enum HttpError {
     TimedOut(Duration),
     /// The body is larger than this many MiB.
     TooLarge(usize),
-    /// A redirect is not followed, for this reason.
+    /// A redirect was not followed, for the given reason.
     Redirect(&'static str),
 }
 
@@ -39,7 +39,7 @@ impl From<io::Error> for HttpError {
     }
 }
 
-/// hyper's own message names only the stage, so the socket's error replaces it.
+/// Converts a hyper error. The socket's error replaces hyper's message, which names only the stage that failed.
 pub(crate) fn from_hyper(error: &hyper::Error) -> HttpError {
     match error.source().and_then(|e| e.downcast_ref::<io::Error>()) {
         Some(cause) => HttpError::Io(io::Error::new(cause.kind(), cause.to_string())),

@@ -1,7 +1,8 @@
-//! The check that keeps the pages of other web sites away from a node's HTTP listeners.
+//! The check that stops pages of other web sites from using a node's HTTP listeners.
 //!
-//! A page can send requests to any address that its browser reaches. The Origin header reveals that, unless
-//! the page's own host name was made to resolve to the listener (DNS rebinding), which the Host header reveals.
+//! A web page can send requests to any address that its browser can reach. The Origin header identifies such a request,
+//! unless the page's own host name was made to resolve to the listener (DNS rebinding). In that case the Host header
+//! identifies it.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -10,9 +11,9 @@ use hyper::header::{CONNECTION, HOST, ORIGIN};
 use hyper::http::uri::Authority;
 use hyper::{HeaderMap, StatusCode};
 
-/// A request with one of these has passed a proxy, or claims so.
+/// A request with one of these headers came through a proxy, or claims that it did.
 const PROXY_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
-/// Nobody can register a public name that ends in one of these labels.
+/// A name that ends in one of these labels cannot be registered in the public DNS.
 const PRIVATE_DOMAINS: [&str; 11] = [
     "arpa",
     "consul",
@@ -30,12 +31,12 @@ const PRIVATE_DOMAINS: [&str; 11] = [
 /// Which values of the Host header a route accepts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hosts {
-    /// Any, or none.
+    /// Any value, or no Host header.
     Any,
-    /// Those of [`Hosts::Known`], and any that a web page cannot have caused: none, a name that is not in
-    /// the public DNS, or the name that a reverse proxy passes on.
+    /// The values of [`Hosts::Known`], plus those that cannot come from a web page: a missing header, a name that is
+    /// not in the public DNS, or a name that a reverse proxy forwards.
     KnownOrPrivate,
-    /// IP addresses, `localhost` and the guard's names.
+    /// IP addresses, `localhost` and the names that the [`Guard`] was created with.
     Known,
 }
 
@@ -82,7 +83,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// `names` are the host names that the node is served under; `*` is any.
+    /// `names` are the host names that the node is served under; `*` matches any name.
     pub const fn new(names: Vec<String>) -> Self {
         Self { names }
     }
@@ -117,7 +118,7 @@ impl Guard {
     }
 }
 
-/// Whether a request names a loopback host, and has no header of a proxy.
+/// Whether a request's Host is a loopback host and the request has no proxy header.
 pub fn is_addressed_locally(headers: &HeaderMap) -> bool {
     authority(headers).is_some_and(|authority| is_loopback(authority.host()))
         && !has_proxy_header(headers)
@@ -127,7 +128,8 @@ fn has_proxy_header(headers: &HeaderMap) -> bool {
     PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
-/// A page can add a proxy's header, but it cannot remove the `Connection: keep-alive` of its browser.
+/// Whether the request really comes from a proxy. A web page can add a proxy header, but it cannot remove the
+/// `Connection: keep-alive` header that its browser sends.
 fn comes_from_proxy(headers: &HeaderMap) -> bool {
     let lists = headers
         .get_all(CONNECTION)
@@ -162,7 +164,8 @@ fn is_private(host: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// For `Known`, `KnownOrPrivate` and `Any`: `+` if the request passes, or the letter of its refusal.
+    /// Returns one character each for `Known`, `KnownOrPrivate` and `Any`: `+` if the request passes, or else the first
+    /// letter of the refusal.
     fn verdicts(headers: &[(&'static str, &str)]) -> String {
         let guard = Guard::new(vec!["kafka.example".to_owned()]);
         let header = |(name, value): &(&'static str, &str)| {

@@ -1,5 +1,5 @@
-//! Single HTTP/1.1 requests with hyper, on the sockets of `chronik-io`; a client of [`oidc`] providers;
-//! the [`guard`] of the listeners; and a single [`Page`].
+//! Sends single HTTP/1.1 requests with hyper, on the sockets of `chronik-io`. The crate also has a client for [`oidc`]
+//! providers, the [`guard`] of the HTTP listeners, and a server for a single [`Page`].
 //!
 //! A request has a time limit, and a response a size limit (I14). No error contains a URL's path or
 //! query, which may hold a secret.

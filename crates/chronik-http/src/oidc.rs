@@ -36,7 +36,7 @@ pub struct Provider {
 pub struct Registration<'a> {
     /// The client id.
     pub id: &'a str,
-    /// A public client has none.
+    /// The client secret; `None` for a public client.
     pub secret: Option<&'a str>,
 }
 
@@ -49,8 +49,8 @@ pub struct ProviderError {
 }
 
 impl ProviderError {
-    /// Whether the code or the refresh token will never be accepted. A refusal of the client itself is not final,
-    /// because its secret may be in rotation.
+    /// Whether the provider will never accept the code or the refresh token. A rejection of the client itself is not
+    /// final, because the client's secret may be in the middle of a rotation.
     pub fn is_final(&self) -> bool {
         (self.code.as_deref()).is_some_and(|code| {
             !matches!(
@@ -109,17 +109,18 @@ impl Provider {
         }
     }
 
-    /// The `iss` of its tokens.
+    /// The `iss` claim of the provider's tokens.
     pub fn issuer(&self) -> &str {
         self.document["issuer"].as_str().unwrap_or_default()
     }
 
-    /// Whether it has an endpoint, such as `userinfo_endpoint`.
+    /// Whether the provider has the given endpoint, such as `userinfo_endpoint`.
     pub fn has(&self, endpoint: &str) -> bool {
         self.document[endpoint].is_string()
     }
 
-    /// Why its login page refuses these parameters, if it says so to a client without a session.
+    /// Requests the login page at `url` without a session. Returns the reason if the provider rejects the URL's
+    /// parameters.
     pub async fn refusal_of_login(&self, url: &str) -> Option<String> {
         let response = self.client.get(&Url::parse(url)?).await.ok()?;
         if response.status == 400 {
@@ -131,14 +132,14 @@ impl Provider {
         (!error.ends_with("_required")).then(|| excerpt(&error))
     }
 
-    /// Where a browser logs in.
+    /// Returns the URL of the provider's login page, with these query parameters.
     pub fn authorization_url(&self, parameters: &[(&str, &str)]) -> Result<String, ProviderError> {
         let (text, _) = self.endpoint("authorization_endpoint")?;
         let separator = if text.contains('?') { '&' } else { '?' };
         Ok(format!("{text}{separator}{}", encode_form(parameters)))
     }
 
-    /// Its JSON Web Key Set.
+    /// Fetches the provider's JSON Web Key Set.
     pub async fn keys(&self) -> Result<Value, ProviderError> {
         let (name, (_, url)) = ("jwks_uri", self.endpoint("jwks_uri")?);
         Ok(read(
@@ -150,7 +151,7 @@ impl Provider {
         .map_err(|error| error.message)?)
     }
 
-    /// The claims about the user of an access token.
+    /// Fetches the claims about the user of an access token.
     pub async fn user_info(&self, token: &str) -> Result<Value, ProviderError> {
         let name = "userinfo_endpoint";
         let (_, url) = self.endpoint(name)?;
@@ -158,7 +159,7 @@ impl Provider {
         read(name, &url, response.await, &[token])
     }
 
-    /// Sends a form to an endpoint, such as `token_endpoint`. A response that is not JSON is `null`.
+    /// Posts a form to an endpoint, such as `token_endpoint`. Returns `null` for a response that is not JSON.
     pub async fn post(
         &self,
         endpoint: &str,
@@ -174,7 +175,7 @@ impl Provider {
                 fields.extend([("client_id", client.id), ("client_secret", secret)]);
             }
             Some(secret) => {
-                // RFC 6749, section 2.3.1, encodes both parts.
+                // RFC 6749, section 2.3.1, requires form encoding of both the client id and the secret.
                 let pair = [client.id, secret].map(|part| {
                     String::from_iter(form_urlencoded::byte_serialize(part.as_bytes()))
                 });
@@ -195,7 +196,7 @@ impl Provider {
         read(endpoint, &url, response, &secrets)
     }
 
-    /// Redeems a refresh token. `scope` is that of the login.
+    /// Redeems a refresh token. `scope` is the scope that the login used.
     pub async fn refresh(
         &self,
         client: Registration<'_>,
@@ -203,7 +204,8 @@ impl Provider {
         scope: &str,
     ) -> Result<Value, ProviderError> {
         let mut fields = vec![("grant_type", "refresh_token"), ("refresh_token", token)];
-        // Entra ID needs it where the client is also the API. Others refuse a scope that they have not granted.
+        // Entra ID needs the scope if the client is also the API. Other providers reject a scope that they have not
+        // granted.
         fields.extend(self.is_entra(scope).then_some(("scope", scope)));
         self.post("token_endpoint", client, &fields).await
     }
@@ -217,7 +219,7 @@ impl Provider {
         }
     }
 
-    /// Whether the discovery document has a list, and that lacks an item.
+    /// Whether the discovery document has the list `list` and that list does not contain `item`.
     pub fn lacks(&self, list: &str, item: &str) -> bool {
         self.document[list].is_array() && !self.lists(list, item)
     }
@@ -228,12 +230,12 @@ impl Provider {
     }
 }
 
-/// Operators add or omit the final slash.
+/// Compares two issuers without their trailing slash, because operators may add or omit it.
 pub fn is_same_issuer(one: &str, other: &str) -> bool {
     one.trim_end_matches('/') == other.trim_end_matches('/')
 }
 
-/// The beginning of a provider's text, on one line.
+/// Truncates a text from the provider, and puts it on one line.
 pub fn excerpt(text: &str) -> String {
     text.chars()
         .take(EXPLANATION_CHARS_MAX)
@@ -266,7 +268,7 @@ fn read(
     let status = format!("{subject} responded with HTTP status {}", response.status);
     let is_refusal = !matches!(response.status, 408 | 429 | 500..) || body["error"] == "slow_down";
     let code = match body["error"].as_str() {
-        // Auth0's response to a wrong secret.
+        // Auth0 responds this way to a wrong client secret.
         Some("access_denied") if response.status == 401 && name == "token_endpoint" => {
             Some("invalid_client")
         }

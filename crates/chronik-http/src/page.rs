@@ -15,12 +15,12 @@ use tokio::task::JoinSet;
 const CONNECTIONS_MAX: usize = 32;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_BYTES_MAX: usize = 16 << 10;
-/// After a failure to accept, such as too many open files.
+/// The delay after `accept` fails, for example because of too many open files.
 const ACCEPT_WAIT: Duration = Duration::from_millis(100);
 
 /// A page that is rendered for each request.
 pub struct Page {
-    /// Any other path is not found.
+    /// The page's path. Any other path gets a 404 response.
     pub path: &'static str,
     /// The value of `Content-Type`.
     pub content_type: &'static str,
@@ -29,7 +29,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// Never returns. Each connection gets one response.
+    /// Serves the page forever. Each connection gets one response.
     pub async fn serve(self, listener: TcpListener) {
         let (page, mut connections) = (Arc::new(self), JoinSet::new());
         loop {

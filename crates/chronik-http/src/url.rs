@@ -7,7 +7,7 @@ use hyper::Uri;
 pub struct Url(pub(crate) Uri);
 
 impl Url {
-    /// `None` for other URLs and for invalid text.
+    /// Returns `None` if the text is not a valid `http` or `https` URL, or has a user name.
     pub fn parse(text: &str) -> Option<Self> {
         let uri: Uri = text.parse().ok()?;
         let authority = uri.authority()?;
@@ -31,13 +31,13 @@ impl Url {
         format!("{}:{port}", self.0.host().unwrap_or_default())
     }
 
-    /// A name, or an IP address without brackets.
+    /// The host name, or an IP address without brackets.
     pub fn host(&self) -> &str {
         self.0.host().unwrap_or_default().trim_matches(['[', ']'])
     }
 
-    /// The URL that a `Location` header means, which may be relative to this one. The server
-    /// resolves `..` segments.
+    /// Resolves the value of a `Location` header, which may be relative to this URL. `..` segments are left for the
+    /// server to resolve.
     pub(crate) fn join(&self, location: &str) -> Option<Self> {
         let (scheme, authority, path) = (self.0.scheme_str()?, self.authority(), self.0.path());
         let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);

@@ -7,7 +7,7 @@ use std::hint::black_box;
 use bytes::Bytes;
 use chronik_protocol::{BatchBuilder, Codec, CodecLimits, inspect_records, read_demand, validate};
 
-/// Uncompressed bytes of a batch: the default `batch.size` of the Java client, and of librdkafka.
+/// The uncompressed batch sizes to measure: the default `batch.size` of the Java client and of librdkafka.
 const BATCH_BYTES: [usize; 2] = [16 << 10, 1_000_000];
 /// CPU time of one round, in seconds.
 const ROUND: f64 = 0.2;
@@ -31,7 +31,7 @@ fn main() {
     }
 }
 
-/// JSON records of about 200 bytes with random ids. Also returns the uncompressed size.
+/// Builds a batch of JSON records of about 200 bytes with random ids. Also returns the uncompressed size.
 fn batch(codec: Codec, bytes: usize) -> (Bytes, usize) {
     let mut builder = BatchBuilder::new(codec);
     let mut state = 1_u64;

@@ -1,10 +1,10 @@
-//! What a consumer was assigned: bytes that SyncGroup and DescribeGroups carry without looking.
+//! Encodes and decodes a consumer's partition assignment, which SyncGroup and DescribeGroups carry as opaque bytes.
 //!
 //! ```text
 //! | version i16 | ConsumerProtocolAssignment in that version |
 //! ```
-//! Keeps I14: any client may be a member and choose these bytes; the decoder bounds them.
-//! Absent: assigning, which is the group leader's.
+//! Keeps I14: any client may join a group and send arbitrary bytes, so the decoder enforces limits.
+//! Absent: computing assignments, which the group leader does.
 
 use bytes::Bytes;
 use chronik_types::GroupProtocol;
@@ -14,8 +14,8 @@ use crate::generated::describe_groups_response::{DescribedGroup, DescribedGroupM
 use crate::generated::{ConsumerProtocolAssignment, consumer_group_describe_response};
 use crate::{DecodeError, Decoder, EncodeError, Encoder, Limits, Message};
 
-/// Reads the assignment of a member whose group is of consumers. No bytes at all assign nothing: so
-/// it is until the leader has assigned, and for whom it left out.
+/// Decodes the assignment of a member of a consumer group. Empty bytes mean an empty assignment, which a member has
+/// until the group leader assigns partitions, or if the leader left the member out.
 pub fn decode_assignment(
     bytes: &Bytes,
     limits: Limits,
@@ -25,7 +25,7 @@ pub fn decode_assignment(
     }
     let mut d = Decoder::new(bytes.clone(), limits);
     let version: i16 = d.read()?;
-    // A newer version only adds at the end, and what follows the message is not looked at.
+    // A newer version only appends fields, and the decoder ignores bytes after the message.
     let version = version.min(*ConsumerProtocolAssignment::VERSIONS.end());
     ConsumerProtocolAssignment::decode(&mut d, version)
 }
@@ -42,7 +42,8 @@ pub fn encode_assignment(topics: Vec<TopicPartition>, version: i16) -> Result<By
     Ok(e.finish().into_bytes())
 }
 
-/// A group whose coordinator assigns, in the form of DescribeGroups, with the topics that are `is_shown`.
+/// Converts a group whose coordinator computes the assignments to the format of DescribeGroups. Includes only the
+/// topics for which `is_shown` returns true.
 pub fn as_classic_description(
     protocol: GroupProtocol,
     group: consumer_group_describe_response::DescribedGroup,
@@ -79,7 +80,7 @@ pub fn as_classic_description(
 mod tests {
     use super::*;
 
-    /// After the version: topic "t" with its partitions 0 and 3, and one byte of user data.
+    /// The bytes after the version: topic "t" with partitions 0 and 3, and one byte of user data.
     const BODY: &[u8] = b"\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\x01u";
 
     fn in_version(version: i16, body: &[u8]) -> Bytes {
@@ -87,7 +88,7 @@ mod tests {
     }
 
     fn read(bytes: &Bytes) -> Result<ConsumerProtocolAssignment, DecodeError> {
-        // Too little for any array that lies about its count.
+        // This limit is too small for any of the arrays with a false count.
         let limits = Limits {
             memory_max: 1 << 10,
             ..Limits::default()
@@ -134,10 +135,10 @@ mod tests {
     #[test]
     fn a_claimed_count_is_refused_before_anything_is_allocated_for_it() {
         let claims: [&[u8]; 4] = [
-            // Topics.
+            // False topic counts.
             b"\x7f\xff\xff\xff\0\x01t\0\0\0\0",
             b"\0\x01\0\0\0\x01t\0\0\0\0",
-            // Partitions of one topic.
+            // False partition counts for one topic.
             b"\0\0\0\x01\0\x01t\x7f\xff\xff\xff\0\0\0\0",
             b"\0\0\0\x01\0\x01t\0\x01\0\0\0\0\0\0",
         ];
@@ -146,7 +147,8 @@ mod tests {
             let is_seen = matches!(refused, Err(DecodeError::Truncated { what: "array", .. }));
             assert!(is_seen, "{claim:?}: {refused:?}");
         }
-        // A true count is the caller's to limit: one topic and two partitions.
+        // A correct count is subject to the caller's limit. This assignment has three elements: one topic and two
+        // partitions.
         let limits = |elements_max| Limits {
             elements_max,
             ..Limits::default()

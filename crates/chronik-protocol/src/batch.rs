@@ -13,7 +13,7 @@
 //! is the delete horizon. A broker changes only bytes 0 to 15, and with log append time the
 //! attributes and the max timestamp.
 //!
-//! Keeps I14. Absent: magic 0 and 1, and what depends on a topic's configuration.
+//! Keeps I14. Absent: magic 0 and 1, and checks that depend on a topic's configuration.
 
 mod builder;
 mod contents;
@@ -40,7 +40,7 @@ pub use rewrite::rewrite_demand;
 pub use stream::read_demand;
 pub use validate::{RecordInfo, RecordSummary, find_record, inspect_records, validate};
 
-/// CRC-32C, by the processor's own instruction where it has one.
+/// Computes the CRC-32C, with the processor's CRC instruction if it has one.
 fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }

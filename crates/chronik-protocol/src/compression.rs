@@ -1,7 +1,7 @@
 //! The four codecs of record batches, in the framing that Kafka's clients use.
 //!
-//! Keeps I14: both directions work on a stream, in memory that the caller limits.
-//! Absent: dictionaries, and the levels of lz4, which compresses the same at all of them.
+//! Keeps I14: compression and decompression both work on a stream, within the caller's memory limit. Absent:
+//! dictionaries, and lz4 levels; lz4 compresses the same at every level.
 
 mod budget;
 mod compressor;
@@ -12,13 +12,14 @@ pub use budget::{CodecDemand, CodecLimits};
 pub(crate) use compressor::Compressor;
 pub(crate) use decompressor::Decompressor;
 
-/// What xerial's snappy stream starts with; its version and the oldest compatible one follow.
+/// The magic at the start of xerial's snappy stream. It is followed by the stream's version and the oldest compatible
+/// version.
 const XERIAL_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 
 /// How the records of a batch are compressed: bits 0 to 2 of its attributes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
     /// Deflate with a gzip header.
@@ -32,15 +33,15 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// Every codec, by number.
+    /// All codecs, ordered by id.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// The codec of a number from the wire.
+    /// Returns the codec with this wire id, or `None` if the id is unknown.
     pub fn from_id(id: u8) -> Option<Self> {
         Self::ALL.get(usize::from(id)).copied()
     }
 
-    /// The number on the wire.
+    /// The codec's id on the wire.
     pub const fn id(self) -> u8 {
         self as u8
     }
@@ -57,13 +58,13 @@ impl Codec {
     }
 }
 
-/// A codec, and how hard it tries.
+/// A codec and its compression level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Compression {
     /// The codec.
     pub codec: Codec,
-    /// Its level, within the bounds of Kafka's `compression.*.level`; `None` and -1 for gzip are
-    /// the codec's own choice.
+    /// The level, within the bounds of Kafka's `compression.*.level`. `None` selects the codec's default level, and so
+    /// does -1 for gzip.
     pub level: Option<i32>,
 }
 
@@ -76,9 +77,9 @@ impl From<Codec> for Compression {
 /// Why a codec failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// It needs more than the caller's limits.
+    /// The codec would exceed the caller's limits.
     OverBudget,
-    /// The codec's error message.
+    /// The data is malformed. Holds the codec's error message.
     Malformed(String),
 }
 
@@ -94,7 +95,7 @@ impl From<std::io::Error> for Failure {
     }
 }
 
-/// Decompresses all of `input`, which is not [`Codec::None`], to at most `budget` bytes.
+/// Decompresses all of `input` to at most `budget` bytes. `codec` must not be [`Codec::None`].
 pub(crate) fn decompress(codec: Codec, input: &[u8], budget: usize) -> Result<Vec<u8>, Failure> {
     let limits = CodecLimits {
         decompressed_bytes: budget,
@@ -169,7 +170,8 @@ mod tests {
 
     #[test]
     fn a_zstd_frame_with_the_window_of_the_highest_levels_is_read_in_a_small_budget() {
-        // A stream of unknown length, as the Java client writes it, declares its level's window.
+        // The Java client writes a stream of unknown length, and such a stream declares the full window of its
+        // compression level.
         for window_log in [25, 27] {
             let mut encoder = zstd::stream::Encoder::new(Vec::new(), 1).expect("has memory");
             encoder.window_log(window_log).expect("is in range");

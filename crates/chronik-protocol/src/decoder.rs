@@ -1,10 +1,9 @@
-//! `Decoder`: a position in a frame, and what the rest of it may still cost.
+//! `Decoder` reads from a frame, and tracks its position and its remaining resource limits.
 //!
-//! Keeps I14. Before an array is allocated its count has passed three tests: the bytes left can
-//! hold that many elements at their smallest, the request's total stays within
-//! [`Limits::elements_max`], and count times the element's size in memory has been charged to
-//! [`Limits::memory_max`]. Strings and bytes are slices of the frame and cost nothing.
-//! Absent: recursion deeper than the schema, and unknown tagged fields, which are skipped.
+//! Keeps I14. An array is allocated only after its count has passed three checks: the remaining bytes can hold that
+//! many elements of the minimum size, the request's total stays within [`Limits::elements_max`], and the count times
+//! the element's size in memory has been charged to [`Limits::memory_max`]. Strings and bytes are slices of the frame
+//! and are not charged. Absent: recursion deeper than the schema, and unknown tagged fields, which are skipped.
 
 use std::ops::RangeInclusive;
 
@@ -17,23 +16,24 @@ mod error;
 
 pub use error::DecodeError;
 
-/// A partition of a Fetch response, the element with the most tagged fields, has three.
+/// The tagged fields allowed per array element. The element with the most tagged fields, a partition in a Fetch
+/// response, has three.
 const TAGS_PER_ELEMENT: usize = 4;
 
-/// What one request may cost, all its arrays together.
+/// The resource limits for decoding one request, summed over all its arrays.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Array elements.
+    /// The maximum number of array elements.
     pub elements_max: usize,
-    /// Tagged fields, known and unknown. Each array element allows four more, because a message may have
-    /// tagged fields for every partition.
+    /// The maximum number of tagged fields, known and unknown. Each array element raises the limit by four, because a
+    /// message may have tagged fields for every partition.
     pub tagged_max: usize,
-    /// Bytes allocated for arrays; the frame itself is not counted.
+    /// The maximum bytes allocated for arrays; the frame itself is not counted.
     pub memory_max: usize,
 }
 
 impl Default for Limits {
-    /// 1,000,000 elements and 10,000 tagged fields as Kafka 4.4 has it, and 256 MiB.
+    /// Allows 1,000,000 elements and 10,000 tagged fields, as Kafka 4.4 does, and 256 MiB of memory.
     fn default() -> Self {
         Self {
             elements_max: 1_000_000,
@@ -43,12 +43,12 @@ impl Default for Limits {
     }
 }
 
-/// What to do about bytes after a message.
+/// How the decoder treats trailing bytes after a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Trailing {
-    /// Ignore them, as Kafka does with requests.
+    /// Ignores trailing bytes, as Kafka does with requests.
     Accept,
-    /// Fail, for data that only this crate writes.
+    /// Rejects trailing bytes. This is for data that only this crate writes.
     Refuse,
 }
 
@@ -57,7 +57,7 @@ pub enum Trailing {
 pub struct Decoder {
     frame: Bytes,
     position: usize,
-    /// Exclusive; the frame's end, or the end of the tagged field being read.
+    /// The exclusive end of the frame, or of the tagged field that is being read.
     end: usize,
     limits: Limits,
     elements: usize,
@@ -99,7 +99,7 @@ impl Decoder {
         self.end - self.position
     }
 
-    /// Ends decoding; gives the bytes charged.
+    /// Ends decoding, and returns the bytes of memory charged.
     pub fn finish(self, trailing: Trailing) -> Result<usize, DecodeError> {
         match self.left() {
             left @ 1.. if trailing == Trailing::Refuse => Err(DecodeError::TrailingBytes {
@@ -110,7 +110,7 @@ impl Decoder {
         }
     }
 
-    /// Sets the version that the next message is in.
+    /// Sets the version of the next message.
     pub(crate) fn begin(
         &mut self,
         message: &'static str,
@@ -136,7 +136,7 @@ impl Decoder {
         T::read(self)
     }
 
-    /// Reads a field that the version has only if `present`.
+    /// Reads a field if `present` is true, which means that the message's version has the field.
     pub(crate) fn read_if<T: Wire>(
         &mut self,
         present: bool,
@@ -148,7 +148,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// The same for a field that may be null only in some versions.
+    /// Like [`Self::read_if`], for a field that is nullable only in some versions.
     pub(crate) fn read_nullable<T: Nullable>(
         &mut self,
         present: bool,
@@ -172,7 +172,8 @@ impl Decoder {
         value
     }
 
-    /// Reads the tagged fields that end a struct; `known` says whether it took the tag.
+    /// Reads the tagged fields at the end of a struct. `known` reads a field and returns `true`, or returns `false` for
+    /// an unknown tag.
     pub(crate) fn tags(
         &mut self,
         flexible: bool,
@@ -214,7 +215,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// Skips the tagged fields of a struct that has none of its own.
+    /// Skips the tagged fields of a struct whose schema defines none.
     pub(crate) fn skip_tags(&mut self, flexible: bool) -> Result<(), DecodeError> {
         if flexible && self.peek() == Some(0) {
             self.position += 1;
@@ -229,7 +230,7 @@ impl Decoder {
         Ok(true)
     }
 
-    /// Reads a known tagged field that is a nullable struct: its mark is a varint here.
+    /// Reads a known tagged field that is a nullable struct. In a tagged field, the null marker is a varint.
     pub(crate) fn tagged_struct<T: Wire>(
         &mut self,
         field: &mut Option<T>,
@@ -241,7 +242,7 @@ impl Decoder {
         Ok(true)
     }
 
-    /// Reads a nullable struct: a mark below zero is null.
+    /// Reads a nullable struct. A negative marker byte means null.
     pub(crate) fn nullable_struct<T: Wire>(&mut self) -> Result<Option<T>, DecodeError> {
         let mark: i8 = self.read()?;
         if mark < 0 {
@@ -262,9 +263,9 @@ impl Decoder {
         Ok(Some(array))
     }
 
-    /// Reads the count of an array whose elements take at least `min_wire` bytes of the frame and
-    /// `size` bytes in memory, and charges for them; the heart of I14. Not generic, so that it is
-    /// compiled once and not for every struct.
+    /// Reads the count of an array whose elements take at least `min_wire` bytes of the frame and `size` bytes in
+    /// memory, and charges the elements to the limits. This is the main check for I14. The function is not generic, so
+    /// that it is compiled once and not for every struct.
     fn array_count(&mut self, min_wire: usize, size: usize) -> Result<Option<usize>, DecodeError> {
         let offset = self.position;
         let Some(count) = self.length("array", false)? else {
@@ -314,7 +315,7 @@ impl Decoder {
             .map_err(|_| DecodeError::InvalidUtf8 { offset })
     }
 
-    /// The error of a null where the schema has none; `value` was just read.
+    /// Returns an error if `value`, which was just read for a non-nullable field, is null.
     pub(crate) fn not_null<T>(
         &self,
         what: &'static str,
@@ -356,8 +357,8 @@ impl Decoder {
         }
     }
 
-    /// Reads the length of a string, bytes or array. Kafka takes any negative length for null;
-    /// only -1 (in the compact encoding, 0) is null here.
+    /// Reads the length of a string, bytes or array. Kafka treats any negative length as null, but this decoder accepts
+    /// only -1 (0 in the compact encoding).
     fn length(&mut self, what: &'static str, string: bool) -> Result<Option<usize>, DecodeError> {
         let offset = self.position;
         let length = if self.flexible {
@@ -367,7 +368,7 @@ impl Decoder {
         } else {
             i64::from(i32::from_be_bytes(self.fixed(what)?))
         };
-        // Strings are at most 32767 bytes in the compact encoding too, as Kafka has it.
+        // As in Kafka, strings are at most 32767 bytes in the compact encoding too.
         let max = if string {
             i64::from(i16::MAX)
         } else {

@@ -1,8 +1,8 @@
 //! `Encoder`: appends messages to a rope of chunks.
 //!
-//! Small values are collected in a buffer; bytes and records of [`SHARE_MIN`] or more become
-//! chunks of their own, shared and not copied. A tagged field is written in place and then
-//! moved up by the width of its size, so nothing is measured beforehand.
+//! Small values are collected in a buffer. Bytes and records of [`SHARE_MIN`] or more become separate chunks, which are
+//! shared instead of copied. A tagged field's data is written first and then shifted to insert its size prefix, so the
+//! size need not be computed in advance.
 
 use std::ops::RangeInclusive;
 
@@ -15,7 +15,7 @@ mod error;
 
 pub use error::EncodeError;
 
-/// From this size on, bytes are shared instead of copied: about where a copy costs more than
+/// Bytes of at least this size are shared instead of copied. At about this size, a copy starts to cost more than
 /// another entry in a vectored write.
 const SHARE_MIN: usize = 4096;
 
@@ -25,37 +25,38 @@ pub struct Encoder {
     /// Everything before `tail`.
     chunks: Vec<Chunk>,
     tail: BytesMut,
-    /// How many tagged fields are open: their data stays in `tail`, which is where it moves.
+    /// The number of tagged fields that are being written. Their data must stay in `tail`, because it is shifted there
+    /// to insert the size prefix.
     tagged_depth: usize,
     message: &'static str,
     version: i16,
     flexible: bool,
-    /// For the fields of bytes to come: how long each is if its content is left out.
+    /// One entry for each upcoming bytes field: `Some(length)` if the field's content is left out as a gap.
     gaps: std::vec::IntoIter<Option<usize>>,
 }
 
 #[derive(Debug)]
 enum Chunk {
-    /// Written here: can still be changed.
+    /// Bytes that the encoder wrote and can still change.
     Own(BytesMut),
     Shared(Bytes),
-    /// So many bytes that the sender has elsewhere.
+    /// A gap of this many bytes, which the sender supplies from elsewhere.
     Gap(usize),
 }
 
-/// Where a struct counts its tagged fields.
+/// The position of a struct's tagged field count in the encoder's buffer.
 #[derive(Clone, Copy)]
 pub(crate) struct Tags {
     at: usize,
 }
 
 impl Encoder {
-    /// An empty one.
+    /// Creates an empty encoder.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty one with room for `capacity` bytes that are not shared.
+    /// Creates an empty encoder whose buffer has a capacity of `capacity` bytes. Shared chunks do not use the buffer.
     pub fn with_capacity(capacity: usize) -> Self {
         Self {
             tail: BytesMut::with_capacity(capacity),
@@ -78,17 +79,17 @@ impl Encoder {
         self.len() == 0
     }
 
-    /// What was written.
+    /// Returns the encoded bytes.
     pub fn finish(self) -> Rope {
         self.finish_around_gaps().0
     }
 
-    /// Leaves out the content of fields of bytes; see [`crate::encode_response_around`].
+    /// Leaves out the content of the bytes fields that `gaps` selects; see [`crate::encode_response_around`].
     pub(crate) fn leave_gaps(&mut self, gaps: Vec<Option<usize>>) {
         self.gaps = gaps.into_iter();
     }
 
-    /// What was written up to the first gap, and behind each.
+    /// Returns the encoded bytes before the first gap, and the bytes after each gap.
     pub(crate) fn finish_around_gaps(self) -> (Rope, Vec<Rope>) {
         let (mut first, mut behind) = (Rope::default(), Vec::new());
         for chunk in self.chunks.into_iter().chain([Chunk::Own(self.tail)]) {
@@ -102,7 +103,7 @@ impl Encoder {
         (first, behind)
     }
 
-    /// Puts the frame's size into the first four bytes, which were kept for it.
+    /// Writes the frame's size into the first four bytes, which were reserved for it.
     pub(crate) fn end_frame(&mut self) -> Result<(), EncodeError> {
         let length = self.len() - 4;
         let size = self.int32("frame", length)?.to_be_bytes();
@@ -114,7 +115,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Sets the version that the next message is in.
+    /// Sets the version of the next message.
     pub(crate) fn begin(
         &mut self,
         message: &'static str,
@@ -142,7 +143,8 @@ impl Encoder {
         value.write(self)
     }
 
-    /// Writes a field that the version has only if `present`, and drops it otherwise.
+    /// Writes a field if `present` is true, which means that the message's version has the field. Otherwise the field
+    /// is dropped.
     pub(crate) fn write_if<T: Wire>(
         &mut self,
         present: bool,
@@ -151,7 +153,7 @@ impl Encoder {
         if present { value.write(self) } else { Ok(()) }
     }
 
-    /// The same for a field that must be at its default where it is dropped.
+    /// Like [`Self::write_if`], but fails if a dropped field does not have its default value.
     pub(crate) fn write_or_default<T: Wire>(
         &mut self,
         present: bool,
@@ -188,7 +190,8 @@ impl Encoder {
         }
     }
 
-    /// Fails if a field is set that the version has not.
+    /// Fails unless `present` is true. Callers use this to reject a field that is set although the version does not
+    /// have it.
     pub(crate) fn present(&self, present: bool, field: &'static str) -> Result<(), EncodeError> {
         if present {
             return Ok(());
@@ -216,7 +219,7 @@ impl Encoder {
         }
     }
 
-    /// Starts the tagged fields of a struct; they follow in ascending order of their tags.
+    /// Starts the tagged fields of a struct. The fields must then be written in ascending order of their tags.
     pub(crate) fn begin_tags(&mut self, flexible: bool) -> Tags {
         let at = self.tail.len();
         self.no_tags(flexible);
@@ -233,7 +236,7 @@ impl Encoder {
         self.tagged_with(tags, tag, |e| value.write(e))
     }
 
-    /// Writes one tagged field that is a nullable struct: its mark is a varint here.
+    /// Writes one tagged field that is a nullable struct. In a tagged field, the null marker is a varint.
     pub(crate) fn tagged_struct<T: Wire>(
         &mut self,
         tags: Tags,
@@ -273,7 +276,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Writes a nullable struct, marked by a byte.
+    /// Writes a nullable struct, preceded by its null marker byte.
     pub(crate) fn nullable_struct<T: Wire>(
         &mut self,
         value: Option<&T>,

@@ -1,7 +1,8 @@
-//! Frames: a size, a header and a body. Requests and responses, from both ends.
+//! Encodes and decodes request and response frames, for both clients and servers. A frame is a size, a header and a
+//! body.
 //!
-//! Keeps I14: a header is read before anything is known about the peer and allocates nothing.
-//! Absent: the size of an incoming frame, which the connection reads and bounds itself.
+//! Keeps I14: reading a header allocates nothing, because it happens before anything is known about the peer. Absent:
+//! the size of an incoming frame, which the connection reads and bounds itself.
 
 use std::fmt;
 
@@ -14,8 +15,8 @@ use crate::{
 };
 
 impl ApiKey {
-    /// The version of the header before a request of `version`, which need not exist: an
-    /// ApiVersions request too new for us is still answered.
+    /// The header version for a request of `version`. That version need not exist, because an ApiVersions request of an
+    /// unknown newer version must still get a response.
     pub const fn request_header_version(self, version: i16) -> i16 {
         match self.first_flexible_version() {
             Some(first) if version >= first => 2,
@@ -23,8 +24,8 @@ impl ApiKey {
         }
     }
 
-    /// The version of the header before a response of `version`. ApiVersions always has the
-    /// oldest, since its reader does not know yet what the writer speaks.
+    /// The header version for a response of `version`. ApiVersions always uses header version 0, because the client
+    /// does not yet know which versions the broker supports.
     pub const fn response_header_version(self, version: i16) -> i16 {
         match (self, self.first_flexible_version()) {
             (Self::ApiVersions, _) => 0,
@@ -43,24 +44,24 @@ impl fmt::Display for ApiKey {
 /// A request whose header has been read.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RequestFrame {
-    /// What is asked.
+    /// The API of the request.
     pub api_key: ApiKey,
-    /// In which version; not checked against anything.
+    /// The API version, which has not been validated.
     pub version: i16,
-    /// Goes back in the response.
+    /// The id that the response must echo.
     pub correlation_id: i32,
-    /// What the client calls itself.
+    /// The name that the client gives itself.
     pub client_id: Option<Str>,
     /// Everything after the header.
     pub body: Bytes,
 }
 
-/// Why a header cannot be read. Kafka closes the connection.
+/// The reason why a request header cannot be read. Kafka closes the connection in these cases.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum HeaderError {
     /// No API has this key, so the header's form is unknown.
     UnknownApiKey(i16),
-    /// The bytes are no header.
+    /// The bytes are not a valid header.
     Malformed(DecodeError),
 }
 
@@ -99,11 +100,11 @@ pub fn decode_request_header(frame: &Bytes) -> Result<RequestFrame, HeaderError>
 }
 
 impl RequestFrame {
-    /// Reads the body, and ignores what follows it as Kafka does; also gives the bytes that its
-    /// arrays take in memory.
+    /// Decodes the body and, like Kafka, ignores trailing bytes. Also returns the bytes of memory that the request's
+    /// arrays use.
     ///
     /// # Panics
-    /// If `R` is not of [`Self::api_key`]: the caller chose it by that key.
+    /// If `R` is not the request type of [`Self::api_key`]. The caller must choose `R` by that key.
     pub fn decode<R: Request>(&self, limits: Limits) -> Result<(R, usize), DecodeError> {
         assert_eq!(R::KEY, self.api_key, "a body is decoded as another API's");
         let mut d = Decoder::new(self.body.clone(), limits);
@@ -142,11 +143,11 @@ pub fn encode_response<R: Response>(
     encode_response_around(correlation_id, version, response, Vec::new()).map(|(whole, _)| whole)
 }
 
-/// Writes a response whose sender has some of its records elsewhere, as in a file.
+/// Encodes a response with gaps for records that the sender supplies from elsewhere, such as a file.
 ///
-/// `gaps` has an entry for each field of bytes or records that is not tagged, in the order of the
-/// wire, and may end early. A field with `Some(len)` gets that length in bytes, whatever its value,
-/// and no content. Returns what is to be sent up to the first gap, and behind each.
+/// `gaps` has an entry for each untagged field of bytes or records, in wire order, and may have fewer entries than
+/// there are fields. A field with `Some(len)` is encoded with that length and without content, regardless of its value.
+/// Returns the bytes to send before the first gap, and the bytes to send after each gap.
 pub fn encode_response_around<R: Response>(
     correlation_id: i32,
     version: i16,

@@ -1,11 +1,11 @@
-//! Kafka's wire protocol: bytes to messages and back, and the record batches inside them.
+//! Kafka's wire protocol: encodes and decodes messages and the record batches inside them.
 //!
 //! Keeps I14: no input can crash this crate or make it allocate more than its caller allows.
 //! Counts are checked against the bytes left and charged to a budget before anything is
 //! allocated; strings, bytes and records are slices of the frame they came in.
 //!
-//! The messages in [`generated`] come from `schema/messages.txt` by `cargo xtask codegen`.
-//! Absent on purpose: no sockets, no clock, and no opinion on which versions are served.
+//! `cargo xtask codegen` generates the messages in [`generated`] from `schema/messages.txt`. Absent: sockets, clocks,
+//! and the choice of which versions the broker serves.
 
 mod assignment;
 mod batch;

@@ -5,8 +5,8 @@ use std::io::IoSlice;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// A sequence of shared chunks, none of them empty. As a [`Buf`] it is consumed while it is sent,
-/// with vectored writes where the sink has them.
+/// A sequence of shared, non-empty chunks. It implements [`Buf`], so it is consumed while it is sent, with vectored
+/// writes if the sink supports them.
 #[derive(Clone, Debug, Default)]
 pub struct Rope {
     chunks: VecDeque<Bytes>,
@@ -37,7 +37,7 @@ impl Rope {
         }
     }
 
-    /// Everything in one piece; copies unless it is one already.
+    /// Returns the contents as one contiguous buffer. Copies only if there is more than one chunk.
     pub fn into_bytes(mut self) -> Bytes {
         match self.chunks.len() {
             0 => Bytes::new(),

@@ -1,7 +1,7 @@
 //! `Str`: text that shares the frame it was read from.
 //!
-//! Keeps I14: reading one allocates nothing. The bytes are UTF-8, checked when the value is made
-//! and again, cheaply, whenever it is seen as `str`: this crate has no `unsafe` to skip that.
+//! Keeps I14: decoding a `Str` allocates nothing. The bytes are validated as UTF-8 on construction, and again on every
+//! access as `str`. The second check is cheap, and skipping it would need `unsafe`, which this crate does not use.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -10,8 +10,8 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 
-/// Immutable UTF-8 text, cheap to clone. It keeps its whole frame alive: use [`Str::detached`]
-/// for what outlives the request.
+/// Immutable UTF-8 text that is cheap to clone. It keeps its whole frame in memory, so use [`Str::detached`] for a
+/// string that outlives the request.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Str(Bytes);
 
@@ -35,7 +35,7 @@ impl Str {
         std::str::from_utf8(&self.0).expect("every constructor checks that the bytes are UTF-8")
     }
 
-    /// The UTF-8 bytes, without the cost of looking at them.
+    /// The UTF-8 bytes, without the cost of validating them again.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -55,7 +55,7 @@ impl Str {
         self.0.is_empty()
     }
 
-    /// A copy with memory of its own, so that the frame can be freed.
+    /// Returns a copy in a separate allocation, so that the frame can be freed.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self(Bytes::copy_from_slice(&self.0))
@@ -83,7 +83,7 @@ impl Borrow<str> for Str {
 }
 
 impl Hash for Str {
-    /// As `str` does, for look-ups by `&str`.
+    /// Hashes like `str`, so that a map can be queried with a `&str`.
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.as_str().hash(state);
     }
@@ -102,7 +102,7 @@ impl fmt::Display for Str {
 }
 
 impl From<&str> for Str {
-    /// Copies; [`Str::from_static`] does not.
+    /// Copies the text. [`Str::from_static`] avoids the copy.
     fn from(text: &str) -> Self {
         Self(Bytes::copy_from_slice(text.as_bytes()))
     }

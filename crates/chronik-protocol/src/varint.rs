@@ -1,21 +1,21 @@
-//! Variable-length integers: seven bits a byte, lowest first; the signed ones are zigzag.
+//! Variable-length integers with seven bits per byte, least significant first. Signed integers use zigzag encoding.
 //!
-//! Keeps I14: reading takes a slice and gives back what is left, so it cannot run over its end.
-//! Overlong forms (a padding `0x80 0x00`) are legal as they are in Kafka; bits beyond the type
-//! are not, where Kafka drops them silently.
+//! Keeps I14: a reader takes a slice and returns the number of bytes that it used, so it cannot read past the end.
+//! Overlong encodings (padded with `0x80 0x00`) are accepted, as in Kafka. Bits that exceed the type are rejected,
+//! whereas Kafka drops them silently.
 
 use bytes::{BufMut, BytesMut};
 
-/// Why no integer could be read.
+/// The reason why a varint cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum VarintError {
-    /// The input ended within it.
+    /// The input ends in the middle of the varint.
     Truncated,
-    /// It does not fit the type.
+    /// The value does not fit the type.
     Overflow,
 }
 
-/// Reads an unsigned 32-bit integer of at most five bytes; also gives the bytes it took.
+/// Reads an unsigned 32-bit integer of at most five bytes. Also returns the number of bytes read.
 #[inline]
 pub(crate) fn read_u32(input: &[u8]) -> Result<(u32, usize), VarintError> {
     if let Some(&first) = input.first()
@@ -89,12 +89,12 @@ fn low_byte(value: u64) -> u8 {
     value.to_le_bytes()[0] & 0x7f
 }
 
-/// The bytes a zigzag 32-bit integer takes.
+/// The encoded size in bytes of a zigzag 32-bit integer.
 pub(crate) fn len_i32(value: i32) -> usize {
     len_u64(u64::from(((value << 1) ^ (value >> 31)).cast_unsigned()))
 }
 
-/// The bytes a zigzag 64-bit integer takes.
+/// The encoded size in bytes of a zigzag 64-bit integer.
 pub(crate) fn len_i64(value: i64) -> usize {
     len_u64(((value << 1) ^ (value >> 63)).cast_unsigned())
 }

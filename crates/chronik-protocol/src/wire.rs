@@ -1,7 +1,7 @@
-//! How each type of the schema reads and writes itself, and what makes a struct a message.
+//! The traits for encoding and decoding schema types and messages, and their implementations for the basic types.
 //!
-//! Keeps I14 through [`Decoder`]: nothing here allocates. Absent: field by field knowledge,
-//! which is generated.
+//! Keeps I14 through [`Decoder`]: nothing here allocates. Absent: the code for the fields of each message, which is
+//! generated.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
@@ -13,7 +13,7 @@ use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Str};
 
 /// A type of the schema: a scalar, a string, bytes, a struct or an array of these.
 pub trait Wire: Sized {
-    /// The fewest bytes that a value takes in any version: what bounds an array's count.
+    /// The minimum encoded size of a value in any version, in bytes. The decoder uses it to bound an array's count.
     const MIN_WIRE: usize;
 
     /// Reads a value in the version of the message being decoded.
@@ -23,7 +23,7 @@ pub trait Wire: Sized {
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError>;
 }
 
-/// A type that has a null on the wire.
+/// A type that can be null on the wire.
 pub trait Nullable: Wire {
     /// Reads a value or null.
     fn read_nullable(d: &mut Decoder) -> Result<Option<Self>, DecodeError>;
@@ -34,22 +34,21 @@ pub trait Nullable: Wire {
 
 /// A top-level struct of the schema.
 pub trait Message: Wire + Default + Clone + Debug + PartialEq {
-    /// Kafka's name.
+    /// The message's name in Kafka.
     const NAME: &'static str;
     /// The versions that can be encoded and decoded.
     const VERSIONS: RangeInclusive<i16>;
     /// The first version in the compact encoding with tagged fields, if there is one.
     const FIRST_FLEXIBLE: Option<i16>;
 
-    /// Reads the message in `version`. What follows it in the frame is for
-    /// [`Decoder::finish`] to judge.
+    /// Reads the message in `version`. [`Decoder::finish`] checks for trailing bytes.
     fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
         d.begin(Self::NAME, &Self::VERSIONS, Self::FIRST_FLEXIBLE, version)?;
         Self::read(d)
     }
 
-    /// Appends the message in `version`. Fails if the schema has no such version or cannot say
-    /// in it what a field says; what was appended until then is of no use.
+    /// Appends the message in `version`. Fails if the schema has no such version, or if that version cannot represent a
+    /// field's value. After a failure, the encoder's output is unusable.
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError> {
         e.begin(Self::NAME, &Self::VERSIONS, Self::FIRST_FLEXIBLE, version)?;
         self.write(e)
@@ -58,18 +57,18 @@ pub trait Message: Wire + Default + Clone + Debug + PartialEq {
 
 /// The body of a request.
 pub trait Request: Message {
-    /// Its API.
+    /// The API of the request.
     const KEY: ApiKey;
-    /// What answers it.
+    /// The type of the response to this request.
     type Response: Response;
 }
 
 /// The body of a response.
 pub trait Response: Message {
-    /// Its API.
+    /// The API of the response.
     const KEY: ApiKey;
 
-    /// Calls `visit` with every error code in it, those that say success (0) included.
+    /// Calls `visit` with every error code in the response, including 0 (success).
     fn visit_errors(&self, visit: &mut dyn FnMut(i16));
 }
 

@@ -1,13 +1,12 @@
-//! Records as lines of JSON: what `consume --json` and the console's export write, and `produce --json` reads.
+//! The JSON Lines format of records. `consume --json` and the console's export write it, and `produce --json` reads it.
 //!
-//! Keeps: what one prints the other reads back to the same bytes. Text is text where it is UTF-8;
-//! anything else is base64 under a name that says so (`key_base64`, `value_base64`). Headers are an
-//! object, or a list of objects where a key repeats or is not text. The timestamp is in
-//! milliseconds; RFC 3339 is read too. A key or value that is JSON other than a string or null is
-//! taken as its text, byte for byte. `topic`, `offset` and `transaction` are printed, and not produced.
-//! A part with a schema also has `value_schema_id`, and `value_decoded` or `value_error` (and the same
-//! for the key). Its bytes are still printed, and they are what is read unless the part is encoded anew.
-//! A record of the console's API, which release 0.1.0 exported, is read too.
+//! Keeps: a printed record is read back to the same bytes. A key or value is printed as text if it is UTF-8, and
+//! otherwise as base64 in `key_base64` or `value_base64`. Headers are an object, or a list of objects if a header key
+//! repeats or a header is not text. The timestamp is in milliseconds; RFC 3339 is accepted as input too. If a key or
+//! value is JSON other than a string or null, its JSON text is used byte for byte. `topic`, `offset` and `transaction`
+//! are printed, but not produced. A value with a schema also has `value_schema_id`, and `value_decoded` or
+//! `value_error` (likewise for the key). Its bytes are still printed, and the reader uses those bytes unless it
+//! re-encodes the value. The reader also accepts the record format of the console's API, which release 0.1.0 exported.
 
 mod listed;
 mod with_schema;
@@ -29,14 +28,15 @@ use crate::time::parse_time;
 pub use with_schema::{Encode, Encoders};
 use with_schema::{decoding_entries, present};
 
-/// A record as it was read.
+/// A record parsed from an input line.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Given {
     /// The partition to produce to.
     pub partition: Option<i32>,
-    /// Whether the line has an offset, so that `partition` is that of the topic it was consumed from.
+    /// Whether the line has an offset, which means that `partition` refers to the topic that the record was consumed
+    /// from.
     pub is_consumed: bool,
-    /// Whether the line says that its transaction was not committed.
+    /// Whether the line marks the record's transaction as not committed.
     pub is_uncommitted: bool,
     /// Milliseconds since 1970.
     pub timestamp: Option<i64>,
@@ -113,12 +113,12 @@ impl Text {
     }
 }
 
-/// Reads a line; `now` is what relative times count from.
+/// Parses one line. Relative timestamps are resolved against `now`.
 pub fn read(line: &[u8], now: i64) -> Result<Given, String> {
     read_with(line, now, Encoders::default())
 }
 
-/// As [`read`], and encodes the JSON of the parts that have an encoder.
+/// Like [`read`], but encodes the JSON of the key and of the value if `encoders` has an encoder for it.
 pub fn read_with(line: &[u8], now: i64, encoders: Encoders<'_>) -> Result<Given, String> {
     let line: Line<'_> = match serde_json::from_slice(line) {
         Ok(line) => line,
@@ -229,7 +229,7 @@ impl<'de> Visitor<'de> for HeadersVisitor {
     }
 }
 
-/// A record as it is printed.
+/// A wrapper that serializes a record in the JSON Lines format.
 pub struct Printed<'a>(pub Record<'a>);
 
 impl Serialize for Printed<'_> {
@@ -270,7 +270,8 @@ fn entry<M: SerializeMap>(
 struct PrintedHeaders<'a>(&'a [RecordHeader]);
 
 impl PrintedHeaders<'_> {
-    /// The pairs, if an object can say them.
+    /// Returns the headers as pairs of strings, or `None` if a JSON object cannot represent them because a key repeats
+    /// or a header is not UTF-8.
     fn texts(&self) -> Option<Vec<(&str, Option<&str>)>> {
         let (mut texts, mut keys) = (Vec::new(), BTreeSet::new());
         for header in self.0 {

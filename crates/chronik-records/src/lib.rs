@@ -1,13 +1,14 @@
-//! What the commands and the console do with a record's content, so that both give the same results.
+//! Decodes, searches, filters and exports records. The commands and the console share this code, so that both give the
+//! same results.
 //!
 //! ```text
 //! Record ─► Encodings, Decodings ─► Decoded ─┬─► Search
 //!    │                                       └─► fields ─► Filter, Columns ─► csv
 //!    └─► json_line (the bytes, unchanged, and the Decodings beside them)
 //! ```
-//! Search, filters and columns see a key or value only as [`Decoded`], so a new format is a new variant
-//! there. Absent: reading and writing topics, and schemas: `chronik-registry-client` supplies the
-//! [`Decodings`].
+//! Search, filters and columns see a key or value only as [`Decoded`], so a new format needs a new
+//! variant of that enum. Absent: reading and writing topics, and schemas; `chronik-registry-client`
+//! supplies the [`Decodings`].
 
 mod columns;
 pub mod csv;
@@ -46,16 +47,17 @@ pub struct Record<'a> {
     pub value: Option<&'a [u8]>,
     /// The headers in order.
     pub headers: &'a [RecordHeader],
-    /// The state of its transaction, if it is known not to be committed.
+    /// The state of the record's transaction, if the transaction is known not to be committed.
     pub uncommitted: Option<&'static str>,
     /// How the key and the value are decoded.
     pub encodings: Encodings,
-    /// What their schemas made of them. It applies to a part whose encoding is [`Encoding::Auto`].
+    /// The results of decoding the key and the value with their schemas. A result is used only if the encoding of that
+    /// key or value is [`Encoding::Auto`].
     pub decodings: Option<&'a Decodings>,
 }
 
 impl<'a> Record<'a> {
-    /// The key, unless it is null.
+    /// Returns the decoded key, or `None` if the key is null.
     pub fn decoded_key(&self) -> Option<Decoded<'a>> {
         let json = self
             .key_decoding()
@@ -64,7 +66,7 @@ impl<'a> Record<'a> {
         json.or_else(|| self.key.map(|bytes| self.encodings.key.decode(bytes)))
     }
 
-    /// The value, unless it is null.
+    /// Returns the decoded value, or `None` if the value is null.
     pub fn decoded_value(&self) -> Option<Decoded<'a>> {
         let encoding = self.encodings.value;
         let json = self
@@ -74,13 +76,13 @@ impl<'a> Record<'a> {
         json.or_else(|| self.value.map(|bytes| encoding.decode_payload(bytes)))
     }
 
-    /// What its schema made of the key, unless another encoding was chosen.
+    /// Returns the result of decoding the key with its schema, unless another encoding was chosen.
     pub fn key_decoding(&self) -> Option<&'a Decoding> {
         let decoding = self.decodings?.key.as_ref();
         decoding.filter(|_| self.encodings.key == Encoding::Auto)
     }
 
-    /// The same for the value.
+    /// Returns the result of decoding the value with its schema, unless another encoding was chosen.
     pub fn value_decoding(&self) -> Option<&'a Decoding> {
         let decoding = self.decodings?.value.as_ref();
         decoding.filter(|_| self.encodings.value == Encoding::Auto)

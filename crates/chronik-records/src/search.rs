@@ -1,9 +1,9 @@
-//! The search for a piece of text, in any form in which the console shows a record.
+//! Text search in records. It matches every form in which the console displays a record.
 //!
-//! The text and the record are compared as they are, and in a normal form: lower case, with JSON's
-//! escapes decoded, without white space next to JSON's punctuation, and with one space for other white
-//! space. Decoded integers and UUIDs are searched as text, and pairs of hex digits as bytes.
-//! Absent: Unicode normalisation, and regular expressions.
+//! The search text and the record are compared both literally and in a normal form. The normal form is lower case, has
+//! JSON escapes decoded, drops white space next to JSON punctuation, and collapses other white space to one space.
+//! Decoded integers and UUIDs are searched as text, and pairs of hex digits as bytes. Absent: Unicode normalisation,
+//! and regular expressions.
 
 use std::cmp::Reverse;
 
@@ -33,24 +33,26 @@ pub enum SearchIn {
 #[derive(Clone, Debug)]
 pub struct Search {
     within: SearchIn,
-    /// With ASCII letters in lower case.
+    /// The search text with its ASCII letters in lower case.
     literal: Finder<'static>,
-    /// The longest ASCII words. Text that lacks one can match only through a Unicode escape.
+    /// The longest ASCII words of the search text. A record that lacks one of these words can match only if it contains
+    /// a Unicode escape.
     anchors: Vec<Finder<'static>>,
     unicode_escape: Finder<'static>,
-    /// A backslash may be an escape or itself, so there can be two.
+    /// The normal forms of the search text. There can be two, because a backslash may either start an escape or be
+    /// literal.
     normal_forms: Vec<Finder<'static>>,
     hex: Option<Finder<'static>>,
     /// Whether `hex` was written with spaces, so that it is unlikely to be a number or a word.
     is_hex_spaced: bool,
-    /// What may stand between a header's name and its value.
+    /// The separators to try between a header's name and its value.
     separators: Vec<&'static str>,
     lowercase: Vec<u8>,
     normal: String,
 }
 
 impl Search {
-    /// The empty text matches every record.
+    /// Creates a search for `text`. An empty text matches every record.
     pub fn new(text: &str, within: SearchIn) -> Self {
         let finder = |bytes: &[u8]| Finder::new(bytes).into_owned();
         let lowercase = text.to_ascii_lowercase();
@@ -89,7 +91,7 @@ impl Search {
         }
     }
 
-    /// Whether one of the searched parts has the text.
+    /// Whether any searched part of the record contains the text.
     pub fn matches(&mut self, record: &Record<'_>) -> bool {
         let within = self.within;
         let is_searched = |part| within == SearchIn::All || within == part;
@@ -113,7 +115,7 @@ impl Search {
                 Decoded::Text(text) => self.finds(&text),
                 Decoded::Json(json) => self.finds(json),
                 Decoded::Hex(_) => self.finds_literally(bytes),
-                // Printable bytes of a number would be matches that the user cannot see.
+                // The raw bytes of a number are not searched as text, because the user could not see such a match.
                 Decoded::Integer(_) | Decoded::Uuid(_) => self.finds(&decoded.text()),
             }
     }
@@ -182,7 +184,8 @@ fn normalize(text: &str, has_escapes: bool, normal: &mut String) {
     }
 }
 
-/// The character of the escape whose backslash is before `text`, and the text after the escape.
+/// Decodes the escape sequence at the start of `text`, which begins after the backslash. Returns the character and the
+/// remaining text.
 fn unescape(text: &str) -> Option<(char, &str)> {
     let (kind, rest) = text.split_at_checked(1)?;
     let c = match kind {
@@ -208,7 +211,7 @@ fn code_unit(text: &str) -> Option<(u16, &str)> {
     Some((u16::from_str_radix(digits, 16).ok()?, rest))
 }
 
-/// The bytes of `ff 00` or `ff00`.
+/// Parses hex digits such as `ff 00` or `ff00` into bytes.
 fn hex_bytes(text: &str) -> Option<Vec<u8>> {
     let words: Vec<_> = text.split_whitespace().collect();
     let mut bytes = Vec::new();

@@ -1,15 +1,15 @@
-//! Reads the words, strings and symbols of filters and column lists, and says where a mistake is.
+//! Reads the words, strings and symbols of filters and column lists, and reports the position of a syntax error.
 
 use std::fmt;
 
 const TEXT_BYTES_MAX: usize = 8192;
 
-/// A mistake in a filter or a list of columns.
+/// A syntax error in a filter or a list of columns.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SyntaxError {
-    /// The number of the character at which it begins, from 1.
+    /// The position of the character where the error begins, counted from 1.
     pub position: usize,
-    /// What is wrong, and the remedy.
+    /// A description of the error and how to fix it.
     pub message: String,
 }
 
@@ -51,14 +51,14 @@ impl<'a> Cursor<'a> {
         self
     }
 
-    /// Takes a symbol if it is next.
+    /// Consumes `symbol` if it comes next, and returns whether it did.
     pub(crate) fn symbol(&mut self, symbol: &str) -> bool {
         let rest = self.rest.strip_prefix(symbol);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
-    /// Takes a keyword in any case, unless it is only the beginning of a field.
+    /// Consumes `keyword`, ignoring case, unless it is only the beginning of a field name or path.
     pub(crate) fn keyword(&mut self, keyword: &str) -> bool {
         let mut after = self.clone();
         let is_next = after.name().eq_ignore_ascii_case(keyword) && !after.rest.starts_with('.');
@@ -68,7 +68,7 @@ impl<'a> Cursor<'a> {
         is_next
     }
 
-    /// Takes a name, which may be empty.
+    /// Consumes a name, which may be empty.
     pub(crate) fn name(&mut self) -> &'a str {
         self.take_while(|c| c.is_alphanumeric() || "_-@$".contains(c))
     }
@@ -80,7 +80,8 @@ impl<'a> Cursor<'a> {
         taken
     }
 
-    /// Takes a string if one is next. Double quotes have JSON's escapes, and single quotes have none.
+    /// Consumes a quoted string if one comes next. Double-quoted strings support JSON escapes, and single-quoted
+    /// strings have no escapes.
     pub(crate) fn string(&mut self) -> Result<Option<String>, SyntaxError> {
         let Some(quote) = self.rest.chars().next().filter(|c| "\"'".contains(*c)) else {
             return Ok(None);
@@ -111,7 +112,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// An error that also names what is next.
+    /// Returns an error that names both the expected text and the text that was found.
     pub(crate) fn expected(&self, what: &str) -> SyntaxError {
         let next = self.rest.split_whitespace().next();
         self.error(

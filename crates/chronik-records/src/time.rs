@@ -1,4 +1,4 @@
-//! Times and durations as people write them.
+//! Parses and formats human-readable times and durations.
 //!
 //! A time is RFC 3339 (`2026-11-21T16:00:00Z`, `2026-11-21 17:00:00.5+01:00`), a date, `now`, or a
 //! duration before now (`-15m`). Without a zone it is UTC, as in Kafka's tools and in all output.
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Datelike, TimeDelta};
 
-/// Reads a duration.
+/// Parses a duration such as `5s`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     millis(text).map(Duration::from_millis).ok_or_else(|| {
         format!("{text:?} is not a valid duration: use an integer followed by ms, s, m, h or d, such as 5s")
@@ -29,7 +29,7 @@ fn millis(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(unit)
 }
 
-/// Reads a time, in milliseconds since 1970; `now` is the present one.
+/// Parses a time into milliseconds since 1970. `now` is the current time.
 pub fn parse_time(text: &str, now: i64) -> Result<i64, String> {
     if text == "now" {
         return Ok(now);
@@ -54,7 +54,8 @@ pub fn parse_time(text: &str, now: i64) -> Result<i64, String> {
     })
 }
 
-/// The text before a numeric zone, and that zone as `+01:00`. `date`, git and Java write `+0100`, and PostgreSQL `+01`.
+/// Splits off a numeric time zone, and returns the text before it and the zone in the form `+01:00`. `date`, git and
+/// Java write the zone as `+0100`, and PostgreSQL as `+01`.
 fn split_zone(text: &str) -> Option<(&str, String)> {
     let (local, zone) = text.split_at(
         text.rfind(['+', '-'])
@@ -75,7 +76,7 @@ fn parse_rfc3339(text: &str) -> Option<i64> {
     Some(time.timestamp_millis())
 }
 
-/// Milliseconds since 1970 as `2026-11-21T16:04:05.678Z`.
+/// Formats milliseconds since 1970 as `2026-11-21T16:04:05.678Z`.
 pub fn rfc3339(millis: i64) -> String {
     // A record can carry any timestamp, and chrono ends at the year 262,142. The calendar repeats
     // every 400 years, so whole cycles only change the year.

@@ -3,13 +3,13 @@
 use crate::{Last, Translator};
 
 const SURROGATE_PAIR: &str = r"\ud800-\udbff][\udc00-\udfff]";
-/// How far brackets are counted, which keeps the translation linear.
+/// The maximum number of bytes to scan when counting brackets, which keeps the translation linear in time.
 const LOOK_AHEAD_BYTES: usize = 512;
 const HORIZONTAL_SPACE: &str = r"[\t\p{Zs}]";
 
 impl Translator<'_> {
-    /// After a `[`, reads JavaScript's `[]`, `[^]` and its two classes for a surrogate pair. Java's `[^]]` is
-    /// left to the caller.
+    /// After a `[`, translates JavaScript's `[]`, `[^]`, or the two classes that match a surrogate pair. Java's `[^]]`
+    /// is left to the caller.
     pub(crate) fn special_class(&mut self) -> bool {
         let start = self.rest.get(..SURROGATE_PAIR.len()).unwrap_or_default();
         let (length, class) = match self.rest.as_bytes() {
@@ -28,8 +28,8 @@ impl Translator<'_> {
         true
     }
 
-    /// Whether a `[` or `&` within a class has Java's meaning. JavaScript reads both as characters, which
-    /// leaves a `]` over that nobody writes on purpose.
+    /// Whether a `[` or `&` within a class has its Java meaning. JavaScript would read both as literals and leave an
+    /// unmatched `]`, which is unlikely to be intended.
     pub(crate) fn is_meant_for_java(&self, c: char) -> bool {
         match c {
             '[' => excess_brackets(self.rest) > self.depth,
@@ -63,14 +63,15 @@ impl Translator<'_> {
         true
     }
 
-    /// The character of an escape, and the length of that after the backslash.
+    /// Returns the character that an escape stands for, and the escape's length after the backslash.
     fn escaped_character(&self) -> Option<(char, usize)> {
         let unit = |text: &str| u16::from_str_radix(text.strip_prefix('u')?.get(..4)?, 16).ok();
         match *self.rest.as_bytes() {
             [b'b', ..] if self.depth > 0 => Some(('\x08', 1)),
             [b'e', ..] => Some(('\x1b', 1)),
             [b'c', letter, ..] if letter.is_ascii_alphabetic() => Some(((letter % 32).into(), 2)),
-            // JavaScript reads a character beyond this range as two that are within it.
+            // A range that ends at `\uffff` is extended to all characters, because JavaScript reads a higher character
+            // as two surrogates, which are both within the range.
             [b'u', ..]
                 if unit(self.rest) == Some(0xffff)
                     && self.last == Last::Hyphen
@@ -84,7 +85,8 @@ impl Translator<'_> {
                 match char::decode_utf16([first, second.unwrap_or(0)]).next()? {
                     Ok(c) => Some((c, 11)),
                     Err(_) if self.depth == 0 || !self.is_negated => None,
-                    // No text has a lone surrogate, so a class that excludes them may as well name their neighbours.
+                    // Valid text has no lone surrogate, so in a negated class a surrogate can be replaced by an
+                    // adjacent valid character.
                     Err(_) if first == 0xdfff => Some(('\u{e000}', 5)),
                     Err(_) => Some(('\u{d7ff}', 5)),
                 }
@@ -94,7 +96,7 @@ impl Translator<'_> {
     }
 }
 
-/// The most by which unescaped `]` outnumber `[` at any point.
+/// Counts the unescaped `]` in `text` that have no matching `[` before them.
 fn excess_brackets(text: &str) -> usize {
     let (mut bytes, mut open, mut excess) = (text.bytes().take(LOOK_AHEAD_BYTES), 0_usize, 0);
     while let Some(byte) = bytes.next() {

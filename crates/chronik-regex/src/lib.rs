@@ -1,7 +1,8 @@
 //! Rewrites a regular expression that was written for Kafka or for a JSON Schema in the syntax of the `regex` crate.
 //!
-//! Only what the syntaxes read differently is changed. Anything else is passed on, also if it is invalid,
-//! so that the crate reports it. Absent: look-around and backreferences, which need backtracking.
+//! Only constructs whose meaning differs between the syntaxes are changed. Everything else is passed through, even if
+//! it is invalid, so that the `regex` crate reports the error. Absent: look-around and backreferences, which need
+//! backtracking.
 
 mod json_schema;
 
@@ -10,12 +11,12 @@ use std::fmt::Write as _;
 /// The syntax of an expression.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// RE2/J: subscriptions of consumers, and ListTransactions.
+    /// RE2/J, which consumer subscriptions and ListTransactions use.
     Re2,
-    /// `java.util.regex`: client metrics and principal mapping. Its classes can be nested and intersected.
+    /// `java.util.regex`, which client metrics and principal mapping use. Its classes can be nested and intersected.
     Java,
-    /// The patterns of JSON Schema, which validators run as JavaScript or as Java. A construct that only one
-    /// of them has gets its meaning there.
+    /// The patterns of JSON Schema, which validators run as JavaScript or as Java. A construct that exists in only one
+    /// of the two languages has that language's meaning.
     JsonSchema,
 }
 
@@ -25,10 +26,10 @@ const POSIX: [&str; 13] = [
     "Space", "Upper", "XDigit",
 ];
 
-/// What the last item of a class was.
+/// The kind of the previous item in a character class.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Last {
-    /// Nothing, so that `]` is literal.
+    /// The class has just been opened, so a `]` is literal.
     Opening,
     /// A character that can begin a range.
     Character,
@@ -95,7 +96,7 @@ impl<'a> Translator<'a> {
 
     fn literal(&mut self, c: char) {
         match c {
-            // With the flag `x`, only an escaped space counts.
+            // Under the flag `x`, an unescaped space would be ignored.
             ' ' => self.out.push_str(r"\x20"),
             c => regex_syntax::escape_into(c.encode_utf8(&mut [0; 4]), &mut self.out),
         }
@@ -197,7 +198,7 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// The argument of an escape: what stands in braces, with them, or else so many characters.
+    /// Consumes the argument of an escape: a part in braces, including the braces, or else `characters` characters.
     fn argument(&mut self, characters: usize) -> &'a str {
         let end = match self.rest.starts_with('{') {
             true => self.rest.find('}').map(|at| at + 1),
@@ -230,7 +231,7 @@ fn is_repetition(text: &str) -> bool {
     rest.len() < text.len() && maximum.trim_start_matches(is_digit).starts_with('}')
 }
 
-/// The length of `:alpha:]` or the like at the start of the text.
+/// Returns the length of the rest of a named class, such as `:alpha:]`, if `text` starts with one.
 fn named_class_length(text: &str) -> Option<usize> {
     let name = text.strip_prefix(':')?;
     let rest = name.trim_start_matches(|c: char| c.is_ascii_lowercase() || c == '^');

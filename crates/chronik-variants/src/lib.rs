@@ -1,9 +1,8 @@
-//! Deliberately broken variants of the node, which show that the simulation can fail.
+//! Deliberately broken variants of the node, which prove that the simulation can detect bugs.
 //!
-//! A variant is one `is_active` condition in the real code path. Without the `sim` feature that
-//! condition is the constant `false`, and nothing exists that could activate it. With the feature
-//! the choice is per thread, as a simulation runs in one thread.
-//! Absent: the seeds that must find each variant (`variants.rs` of `chronik-sim`).
+//! A variant is one `is_active` condition in the real code path. Without the `sim` feature that condition is the
+//! constant `false`, and no code can activate it. With the feature, a variant is activated per thread, because a
+//! simulation runs in one thread. Absent: the seeds that must detect each variant (`variants.rs` of `chronik-sim`).
 
 /// One deliberate bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,13 +33,13 @@ pub enum BrokenVariant {
     HighWatermarkIgnoresReplica,
     /// A follower joins the ISR with its first fetch.
     IsrExpandsEarly,
-    /// A follower whose log diverges is not told to truncate it.
+    /// The leader does not make a follower truncate its diverging log.
     NoTruncation,
     /// An election treats every live replica as in sync.
     LeaderOutsideIsr,
     /// A new leader keeps the leader epoch of the previous one.
     LeaderEpochNotRaised,
-    /// A deposed leader acknowledges the appends that still wait.
+    /// A deposed leader acknowledges the appends that are still pending.
     AckAfterLeadershipLost,
     /// An offset commit is acknowledged before it is replicated.
     CommitBeforeReplication,
@@ -54,7 +53,7 @@ pub enum BrokenVariant {
     StaleReplicaNotRebuilt,
     /// The leader appends a verified batch although a marker has removed its verification guard.
     NoVerificationGuard,
-    /// The leader appends a transactional batch without asking the coordinator.
+    /// The leader appends a transactional batch without verifying it with the coordinator.
     NoPartitionVerification,
     /// Markers are sent before the prepare record is replicated.
     MarkerBeforePrepareDurable,
@@ -92,27 +91,27 @@ pub enum BrokenVariant {
     ShareLocksNeverExpire,
     /// The schema registry returns an id before its record is committed.
     SchemaIdBeforeCommit,
-    /// The backup takes records beyond the last stable offset.
+    /// The backup uploads records beyond the last stable offset.
     UploadPastLastStableOffset,
-    /// A leader whose log has lost records begins no generation in the backup.
+    /// A leader whose log has lost records does not start a new generation in the backup.
     LostRecordsOverwritten,
     /// A merged chunk lists no aborted transactions.
     MergeDropsAborts,
     /// The sweep deletes the chunks that are not in a manifest yet.
     SweepIgnoresUploads,
-    /// The sweep deletes the version that was in force at the horizon.
+    /// The sweep deletes the version that was current at the horizon, where the restore window starts.
     SweepInsideWindow,
     /// The sweep deletes earlier generations.
     SweepIgnoresGenerations,
-    /// The sweep deletes an index that later ones name.
+    /// The sweep deletes an index that later indexes refer to.
     SweepIgnoresIndexBase,
     /// The sweep deletes the objects of a deleted topic at once.
     DeletedTopicSweptEarly,
-    /// A leader evicts records that its manifest lacks.
+    /// A leader evicts records that are not in its manifest.
     EvictsBeyondManifest,
-    /// The manifest of a tiered partition drops what its log has evicted.
+    /// The manifest of a tiered partition drops the records that the log has evicted.
     TieredManifestFollowsLog,
-    /// A leader that has not read its manifest takes evicted records for deleted ones.
+    /// A leader that has not read its manifest treats evicted records as deleted.
     UnreadManifestMeansDeleted,
     /// A read of evicted records lists no aborted transactions.
     ArchiveOmitsAborts,
@@ -120,7 +119,7 @@ pub enum BrokenVariant {
     NewGenerationDropsEvicted,
     /// A read of evicted records lists each aborted transaction twice.
     AbortListedTwice,
-    /// The chunks of a formerly compacted topic become its tier as they are.
+    /// Tiered storage reuses the backup chunks of a formerly compacted topic without rewriting them.
     CompactedChunksTiered,
     /// A node deletes a partition's objects without checking that it still leads.
     SweepsWithoutLeadership,
@@ -134,59 +133,62 @@ pub enum BrokenVariant {
     PromotedWithoutLastRecords,
     /// A forced promotion aborts no open transaction.
     ForcedPromotionKeepsTransactions,
-    /// Recovery takes a journal that has lost its end for a torn one.
+    /// Recovery treats a journal that has lost its end as if it ended in a torn write.
     LostJournalEndIgnored,
-    /// A gap between two segments counts as one that compaction has left.
+    /// A missing segment is mistaken for a gap that compaction has left.
     MissingSegmentIgnored,
-    /// The first eligible replica is elected, wherever the logs end.
+    /// The first eligible replica is elected, regardless of the replicas' log end offsets.
     ElectsWithoutLogEnds,
-    /// A follower forgets at a restart what was committed, and a leader never yields to a longer log.
+    /// A restarted follower forgets its high watermark, and a leader never gives up leadership to a replica with a
+    /// longer log.
     CommittedForgotten,
-    /// Consumers get batches from the device unverified.
+    /// Batches that are read from disk go to consumers without verification.
     ReadsNotVerified,
-    /// Every connection to a peer waits for a look-up of its name.
+    /// Peer addresses are not cached, so every connection to a peer waits for a DNS lookup.
     AddressesNotRemembered,
-    /// A controller fences most of the voters without suspecting itself.
+    /// A controller fences most of the voters without considering that it may itself be the faulty node.
     ControllerTrustsItself,
-    /// Probes fit into one packet.
+    /// Network probes are small enough to fit into one packet.
     SmallProbes,
     /// Probes never try a new connection while the old one works.
     ProbesNeverReconnect,
-    /// No node steps aside for the time that commits wait.
+    /// Slow commits never make a node step aside (hand over its leaderships).
     CommitWaitsIgnored,
-    /// No node steps aside for stalls that come and go.
+    /// Intermittent stalls never make a node step aside (hand over its leaderships).
     IntermittentStallsIgnored,
-    /// A controller that should step aside keeps its role.
+    /// A faulty controller keeps its role instead of handing it over.
     SickControllerStays,
-    /// A node returns as soon as its fault does not show, and gets its leaderships back.
+    /// A node that has stepped aside gets its leaderships back as soon as its fault is no longer visible, without a
+    /// probation period.
     NoProbation,
-    /// A node that is cut off keeps its clients.
+    /// A node that is cut off from the cluster keeps its clients.
     CutOffNodeKeepsClients,
-    /// The status has no failed links and no stalled partitions.
+    /// The cluster status omits failed links and stalled partitions.
     StatusIgnoresProgress,
-    /// A compacted log without its `segment-gaps` has all of its gaps accepted.
+    /// If the `segment-gaps` file of a compacted log is missing, all gaps in the log are accepted.
     UnlistedGapsAccepted,
     /// Nodes do not compare their metadata histories.
     HistoriesNotCompared,
-    /// Brokers that have died together leave an ISR one by one.
+    /// Brokers that have failed together are removed from an ISR one at a time.
     DeadBrokersLeaveInTurn,
-    /// A candidate does not wait for a vote that a slow disk has yet to store.
+    /// A Raft candidate times out before a voter with a slow disk has stored its vote.
     VotesTimeOutEarly,
     /// A Raft leader without a majority keeps sending heartbeats.
     MinorityKeepsItsLeader,
-    /// A stall that follows the leaderships makes the next node step aside.
+    /// If a stall moves along with the leaderships, the move is not undone, and the next node steps aside too.
     MovesNeverUndone,
-    /// The node that serves most consumers steps aside when they fill its link.
+    /// The node that serves the most consumers steps aside when their traffic saturates its network link.
     ConsumerLoadIgnored,
-    /// A node with a slow disk keeps its place in the minority from one with a worse fault.
+    /// A node with a slow disk stays aside even if a node with a worse fault needs its slot. Only a minority of the
+    /// nodes may step aside.
     SlowDiskKeepsItsPlace,
-    /// A node that steps aside for one link leaves all ISRs.
+    /// A node that steps aside because of one faulty link leaves all ISRs.
     LeavesEveryIsr,
-    /// A node that is only slow leaves an ISR with two members.
+    /// A node that is merely slow leaves an ISR of two members, so that only one replica remains in sync.
     SlowNodeLeavesOneCopy,
-    /// A node stays aside while all nodes are slow.
+    /// A node that has stepped aside for slowness stays aside even if all nodes are slow.
     StaysAsideAmongEquals,
-    /// A node steps aside when new connections fail, although the old ones carry all work.
+    /// A node steps aside when new connections fail, although its existing connections still carry all traffic.
     MovesForBlockedDials,
 }
 

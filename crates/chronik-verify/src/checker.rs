@@ -1,29 +1,29 @@
-//! Judges a history: a pure function from what clients saw to the promises that were broken.
+//! The history checker: a pure function from the operations that clients observed to the guarantees that were violated.
 //!
-//! The rules read only what is certain: a send or a commit with an unknown outcome may be there or
-//! not, and accuses nobody.
+//! The rules rely only on certain outcomes. A send or a commit with an unknown outcome may or may not have taken
+//! effect, so neither case is an anomaly.
 //!
-//! | rule | of | what it finds |
+//! | rule | invariant | anomaly |
 //! |---|---|---|
-//! | places | I2, I7 | one offset with two values, one value at two offsets |
-//! | polls | I7 | a poll that goes back, or past what others read there |
-//! | reads | I1 | what failed or was never sent, and is read |
-//! | acknowledged | I1 | an acknowledged value that nobody reads |
-//! | send order | I7 | sends of one process in another order |
-//! | log ends | I1 | a log end that goes back, or lies below a known record |
-//! | committed offsets | I9 | a committed offset that goes back without a reset, or that nobody committed |
+//! | unique offsets | I2, I7 | one offset with two values, or one value at two offsets |
+//! | polls | I7 | a poll that goes back, or skips a record that another poll read |
+//! | reads | I1 | a value that is read although its send failed or it was never sent |
+//! | acknowledged | I1 | an acknowledged value that is never read |
+//! | send order | I7 | sends of one process that are reordered in the log |
+//! | log ends | I1 | a log end offset that goes back, or is below a known record |
+//! | committed offsets | I9 | a committed offset that goes back without a reset, or was never committed |
 //! | stale commits | I9 | a commit in a generation that has ended |
-//! | owners | I10 | a partition with two owners in a generation, a generation that goes back |
-//! | live groups | I10 | a group that nothing disturbs and that does not become stable |
+//! | owners | I10 | a partition with two owners in a generation, or a generation that goes back |
+//! | live groups | I10 | an undisturbed group that does not become stable |
 //! | assignments | I10 | two members of the consumer protocol that commit one partition in the same period |
 //! | deliveries | | a record that a share group acquires after it accepted it |
 //! | transactions | I8, I9 | see `transactions` |
 //!
-//! What it takes for granted: order between sends of one process is promised only when its producer
-//! is idempotent or keeps one request in flight; records are deleted only where the history says so;
-//! acks=1 on several replicas is recorded as unknown, since it does not promise to survive failover.
+//! The checker makes three assumptions. Every producer is idempotent or keeps one request in flight, because only then
+//! is the order of its sends guaranteed. Records are deleted only where the history says so. A send with acks=1 to a
+//! replicated partition is recorded as unknown, because it is not guaranteed to survive a failover.
 //!
-//! Absent: no cycles between transactions; no I/O and no clock.
+//! Absent: detecting dependency cycles between transactions, I/O and clocks.
 
 mod anomaly;
 mod assignments;
@@ -45,7 +45,7 @@ use crate::history::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Every anomaly in a history, rule by rule. An empty answer says that these rules hold, no more.
+/// Returns every anomaly in a history, ordered by rule. An empty result shows only that these rules hold.
 pub fn check(history: &History) -> Vec<Anomaly> {
     let facts = Facts::gather(history);
     let mut found = Vec::new();
@@ -62,7 +62,7 @@ pub fn check(history: &History) -> Vec<Anomaly> {
     found
 }
 
-/// A send as the history tells it.
+/// A send as recorded in the history.
 struct Send<'a> {
     entry: usize,
     at: &'a TopicPartition,
@@ -71,7 +71,7 @@ struct Send<'a> {
     transaction: Option<Transaction>,
 }
 
-/// A successful poll, with the half-open range of offsets it went over.
+/// A successful poll, with the half-open range of offsets that it covered.
 struct Poll<'a> {
     entry: usize,
     process: Process,
@@ -86,17 +86,17 @@ struct Facts<'a> {
     history: &'a History,
     sends: BTreeMap<Value, Send<'a>>,
     decisions: BTreeMap<Transaction, Decision>,
-    /// The first read_committed read of each value, as an index into `sightings`.
+    /// The first read_committed read of each value, as an index into `observations`.
     read_committed: BTreeMap<Value, usize>,
     /// The partitions whose records compaction or retention may delete.
     cleaned: BTreeMap<&'a TopicPartition, Cleanup>,
     polls: Vec<Poll<'a>>,
-    /// Found while walking the polls in order; reported by `check_polls`.
+    /// The polls that went back. `gather_polls` finds them, and `check_polls` reports them.
     went_back: Vec<Anomaly>,
-    /// Acknowledgements first, then reads, each in the history's order.
+    /// All acknowledgements followed by all reads, each in the history's order.
     sightings: Vec<Sighting>,
     read: BTreeSet<Value>,
-    /// The first sighting of each place.
+    /// The first observation of each partition and offset, as an index into `observations`.
     contents: BTreeMap<&'a TopicPartition, BTreeMap<u64, usize>>,
 }
 
@@ -166,7 +166,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Walks the polls in the order in which they began, so that each knows where it had to go on.
+    /// Processes the polls in the order in which they began, so that the expected start offset of each poll is known.
     fn gather_polls(&mut self) {
         let mut positions: BTreeMap<(Process, &TopicPartition), u64> = BTreeMap::new();
         for index in in_order(&self.history.entries) {
@@ -224,7 +224,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// The history's own copy of a sighting's partition, which outlives the sighting.
+    /// Returns an observation's partition as a reference into the history, which outlives the observation.
     fn at_of(&self, sighting: &Sighting) -> &'a TopicPartition {
         match &self.history.entries[sighting.entry].operation {
             Operation::Produce { at, .. } | Operation::Poll { at, .. } => at,
@@ -232,7 +232,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Whether a poll of this isolation had to return a value that another poll returned.
+    /// Whether a poll with this isolation level must also return a value that another poll returned.
     fn must_be_visible(&self, value: Value, isolation: Isolation) -> bool {
         let transaction = self.sends.get(&value).and_then(|send| send.transaction);
         match (isolation, transaction) {
@@ -246,14 +246,14 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// The entries' indexes by the time at which they began; ties keep the history's order.
+/// Returns the indexes of the entries, sorted by start time. Ties keep the history's order.
 fn in_order(entries: &[Entry]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..entries.len()).collect();
     order.sort_by_key(|index| entries[*index].invoked_ns);
     order
 }
 
-/// One value per place (I2), one place per value (I7).
+/// Checks that each offset has one value (I2), and that each value has one partition and offset (I7).
 fn check_places(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     let mut place_of: BTreeMap<Value, &Sighting> = BTreeMap::new();
     let mut reported: BTreeSet<(&TopicPartition, u64, Value)> = BTreeSet::new();
@@ -277,7 +277,7 @@ fn check_places(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     }
 }
 
-/// Polls move forward and leave out nothing that others saw.
+/// Checks that polls move forward, and skip no record that another poll returned.
 fn check_polls(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     found.extend(facts.went_back.iter().cloned());
     for poll in &facts.polls {
@@ -287,7 +287,7 @@ fn check_polls(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
         };
         for (offset, sighting) in contents.range(poll.covered.clone()) {
             let known = &facts.sightings[*sighting];
-            // A value that nobody read is judged once, as lost, and not once per poll.
+            // A value that no poll read is reported once, as lost, and not once per poll.
             if !poll.offsets.contains(offset)
                 && facts.read.contains(&known.value)
                 && facts.must_be_visible(known.value, poll.isolation)
@@ -302,7 +302,7 @@ fn check_polls(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     }
 }
 
-/// What polls return was sent, and its send did not fail.
+/// Checks that every value that a poll returned was sent, and that its send did not fail.
 fn check_reads(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     for sighting in &facts.sightings {
         let Operation::Poll { .. } = &facts.history.entries[sighting.entry].operation else {
@@ -323,7 +323,7 @@ fn check_reads(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     }
 }
 
-/// Nothing acknowledged is lost (I1). Transactions have their own rules.
+/// Checks that no acknowledged value is lost (I1). Transactions have their own rules.
 fn check_acknowledged(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     for (value, send) in &facts.sends {
         if send.outcome != Outcome::Ok
@@ -358,7 +358,7 @@ fn check_acknowledged(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     }
 }
 
-/// The acknowledged sends of one process lie in the log in the order in which they began (I7).
+/// Checks that the acknowledged sends of each process are in the log in the order in which they began (I7).
 fn check_send_order(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     let mut last: BTreeMap<(Process, &TopicPartition), Sighting> = BTreeMap::new();
     for index in in_order(&facts.history.entries) {
@@ -392,7 +392,7 @@ fn check_send_order(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     }
 }
 
-/// The latest offset never goes back, and lies above every record known before the query began.
+/// Checks that the latest offset never goes back, and is above every record that was known before the query began.
 fn check_log_ends(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
     let entries = &facts.history.entries;
     let returned = |sighting: &&Sighting| entries[sighting.entry].returned_ns;

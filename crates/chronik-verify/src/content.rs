@@ -1,4 +1,4 @@
-//! Values that follow from a stream and a number, so that a reader can check every byte.
+//! Generates record values deterministically from a stream id and a number, so that a reader can check every byte.
 //!
 //! ```text
 //! 0         4            12                    bytes
@@ -8,7 +8,7 @@
 use chronik_io::Clock;
 use chronik_types::Timestamp;
 
-/// Bytes before the filler; a value is never shorter.
+/// The number of bytes before the filler, which is also the minimum size of a value.
 pub const HEADER_BYTES: usize = 12;
 
 /// The value with this number in this stream, `bytes` long.
@@ -25,12 +25,12 @@ pub fn content(stream: u32, number: u64, bytes: usize) -> Vec<u8> {
     value
 }
 
-/// The time of a record that is written now: retention goes by it.
+/// The timestamp for a record that is written now. It is the real time, because retention uses it.
 pub fn now() -> Timestamp {
     Clock::real().wall()
 }
 
-/// The stream and number of a value, if every byte of it is as it was made.
+/// Returns the stream and number of a value, or `None` if the value is corrupt.
 pub fn identify(value: &[u8]) -> Option<(u32, u64)> {
     let (stream, rest) = value.split_first_chunk()?;
     let (number, filler) = rest.split_first_chunk()?;
@@ -47,7 +47,7 @@ fn seed(stream: u32, number: u64) -> u64 {
     number ^ (u64::from(stream) << 40) ^ 0x5bd1_e995_9d1b_54a5
 }
 
-/// SplitMix64: neighbours have nothing in common, and no codec could shrink it.
+/// SplitMix64. Adjacent seeds give unrelated output, and no codec can compress it.
 fn next(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut mixed = *state;

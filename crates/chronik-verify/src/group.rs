@@ -1,9 +1,9 @@
 //! Members of a consumer group that join, commit and carry on through coordinator failovers.
 //!
-//! A member either consumes a [`Workload`] and records its reads and commits, or only counts: its
-//! position in a partition is then a number that it increments and commits. A [`Processor`] is a member
-//! that commits in transactions.
-//! Keeps, or the member fails: a new owner of a partition finds the last acknowledged commit (I9).
+//! A member either consumes a [`Workload`] and records its reads and commits, or only counts. A counting member
+//! increments and commits its position in each partition without reading. A [`Processor`] is a member that commits in
+//! transactions. Keeps I9: a member fails if it does not find the last acknowledged commit of a newly assigned
+//! partition.
 
 mod membership;
 mod processor;
@@ -43,7 +43,7 @@ pub struct GroupOptions {
     pub commit_interval: Duration,
     /// Whether consumers record their assignments, for the checker's rules on generations.
     pub records_assignments: bool,
-    /// The protocol of its [`Member`]s.
+    /// The protocol that the group's [`Member`]s use.
     pub protocol: Protocol,
 }
 
@@ -57,7 +57,7 @@ pub enum Protocol {
 }
 
 impl Group {
-    /// A group without members.
+    /// Creates a group without members.
     pub fn new(name: &str, topic: &str, partitions: u8) -> Arc<Self> {
         let options = GroupOptions {
             commit_interval: Duration::from_millis(20),
@@ -67,7 +67,7 @@ impl Group {
         Self::with_options(name, topic, partitions, options)
     }
 
-    /// As [`Self::new`], with options.
+    /// Like [`Self::new`], but with the given options.
     pub fn with_options(
         name: &str,
         topic: &str,
@@ -98,14 +98,14 @@ impl Group {
         let _ = self.committed.subscribe().wait_for(has_reached).await;
     }
 
-    /// Waits for each group to commit the end offsets. One that does not within `limit` is a violation.
+    /// Waits for each group to commit the end offsets. Records a violation if a group does not do so within `limit`.
     pub(crate) async fn wait_for_all(
         groups: &[Arc<Self>],
         ends: &BTreeMap<u8, i64>,
         recorder: &Recorder,
         limit: Duration,
     ) {
-        // After an anomaly a group may be unable to go on, which would only delay the verdict.
+        // After an anomaly a group may be unable to make progress, so waiting would only delay the result.
         if !recorder.check().is_empty() {
             return;
         }
@@ -169,11 +169,11 @@ impl Group {
 pub struct Assignment {
     /// The generation id.
     pub generation: i32,
-    /// Empty while the member has no coordinator.
+    /// The assigned partitions. The set is empty while the member has no coordinator.
     pub partitions: BTreeSet<u8>,
 }
 
-/// What a member needs to consume its partitions.
+/// The client and workload with which a member consumes its partitions.
 #[derive(Clone)]
 pub struct Consumer {
     /// Fetches the records.
@@ -187,14 +187,15 @@ pub struct Consumer {
 /// A running member.
 #[derive(Debug)]
 pub struct Member {
-    /// Its current assignment.
+    /// The member's current assignment.
     pub assignment: watch::Receiver<Assignment>,
     stop: watch::Sender<bool>,
     task: JoinHandle<Result<(), String>>,
 }
 
 impl Member {
-    /// Starts a member that only counts. It sends FindCoordinator to these addresses in turn.
+    /// Starts a member that commits increasing offsets without consuming. It sends FindCoordinator to these addresses
+    /// in turn.
     pub fn start(group: &Arc<Group>, addresses: Vec<String>, options: ConnectionOptions) -> Self {
         Self::spawn(group, addresses, options, None)
     }

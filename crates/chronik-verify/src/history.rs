@@ -1,15 +1,14 @@
-//! What clients did and what they learned, in a form that can be stored and read again.
+//! The history of client operations and their results, in a form that can be stored and loaded.
 //!
-//! One [`Entry`] per operation, in JSON lines. Values are unique over the whole history: a value
-//! names the one send that made it, which is what lets the checker tell a duplicate from a second
-//! send. Times are nanoseconds of one clock; an operation took effect between `invoked` and
-//! `returned`, if at all.
+//! The history has one [`Entry`] per operation, stored as JSON lines. Values are unique across the history, so a value
+//! identifies its send, and the checker can distinguish a duplicate from a second send. Times are nanoseconds of one
+//! clock. An operation took effect between `invoked` and `returned`, if at all.
 //!
-//! Invariants of a well-formed history: values are sent once; one process has one operation of a
-//! kind after another in the order of `invoked` (sends may overlap, polls may not); a send with
-//! acks=0 is recorded as [`Outcome::Unknown`], since nothing acknowledged it. A member commits no
-//! offset below the one that it found committed in its generation, unless it records a reset.
-//! A producer commits a transaction only after all of its sends were acknowledged.
+//! Invariants of a well-formed history: Each value is sent once. A process's operations of one kind are ordered by
+//! `invoked`; its sends may overlap, but its polls may not. A send with acks=0 is recorded as [`Outcome::Unknown`],
+//! because it is never acknowledged. A member commits no offset below the one that it found committed in its
+//! generation, unless it records a reset. A producer commits a transaction only after all of its sends were
+//! acknowledged.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -25,7 +24,7 @@ pub struct Value(pub u64);
 pub struct Process(pub u32);
 
 impl Process {
-    /// Reads everything again at the end of `chronik verify` and of a workload of transactions.
+    /// The process that reads all records again at the end of `chronik verify` and of a transactional workload.
     pub const FINAL_READER: Self = Self(0);
 }
 
@@ -34,7 +33,7 @@ impl Process {
 #[serde(transparent)]
 pub struct Transaction(pub u32);
 
-/// The log an operation speaks to.
+/// The partition that an operation applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TopicPartition {
     pub topic: String,
@@ -45,15 +44,15 @@ pub struct TopicPartition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It took effect.
+    /// The operation took effect.
     Ok,
-    /// It definitely did not and never will.
+    /// The operation definitely did not take effect, and never will.
     Fail,
-    /// A timeout or a lost connection: it may have, it may not, it still may.
+    /// After a timeout or a lost connection, the operation may or may not have taken effect, and may still do so.
     Unknown,
 }
 
-/// What a poll may return.
+/// The isolation level of a poll.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Isolation {
@@ -66,9 +65,9 @@ pub enum Isolation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cleanup {
-    /// Any.
+    /// Any record may be deleted.
     Delete,
-    /// All but the last of each key. A record's key is its value modulo `keys`.
+    /// All records except the last of each key may be deleted. A record's key is its value modulo `keys`.
     Compact { keys: u64 },
 }
 
@@ -83,26 +82,27 @@ pub struct Read {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub enum Operation {
-    /// One record sent.
+    /// The send of one record.
     Produce {
         at: TopicPartition,
         value: Value,
-        /// Where it landed, if the acknowledgement said so.
+        /// The record's offset, if the acknowledgement included it.
         offset: Option<u64>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         transaction: Option<Transaction>,
     },
-    /// The records that one poll returned of one partition, in the order in which they came.
+    /// The records that one poll returned from one partition, in the order in which they arrived.
     Poll {
         at: TopicPartition,
-        /// The consumer went to this offset before the poll. Without it the poll goes on where this process's last one ended.
+        /// The offset that the consumer seeked to before the poll. If it is `None`, the poll continues where this
+        /// process's previous poll ended.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         sought: Option<u64>,
         #[serde(default)]
         isolation: Isolation,
         reads: Vec<Read>,
     },
-    /// The latest offset, exclusive: the offset the next record will get.
+    /// A query for the latest offset, which is the offset that the next record will get.
     LogEnd {
         at: TopicPartition,
         offset: Option<u64>,
@@ -126,7 +126,7 @@ pub enum Operation {
         at: TopicPartition,
         offset: u64,
     },
-    /// The committed offset of a group that commits only in transactions.
+    /// A fetch of the committed offset of a group that commits only in transactions.
     FetchTxnOffset {
         group: String,
         at: TopicPartition,
@@ -135,8 +135,8 @@ pub enum Operation {
         /// The request had `require_stable` and went to a coordinator that was current after `invoked`.
         stable: bool,
     },
-    /// A wait for the last stable offset to reach an earlier high watermark. It gave up only after
-    /// every transaction had had time to expire in a healthy cluster.
+    /// A wait for the last stable offset to reach an earlier high watermark. The wait gives up only after all
+    /// transactions have had time to expire in a healthy cluster.
     AwaitStableOffset {
         at: TopicPartition,
         high_watermark: u64,
@@ -147,30 +147,30 @@ pub enum Operation {
         at: TopicPartition,
         cleanup: Cleanup,
     },
-    /// A group's offset of one partition, committed.
+    /// A commit of a group's offset for one partition.
     CommitOffset {
         group: String,
         at: TopicPartition,
         offset: u64,
-        /// The generation in which the committer is a member; none of one that is in no group.
+        /// The generation of the committing member; `None` if the client is not a group member.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         generation: Option<u32>,
-        /// It may go back behind what was committed, because someone wanted that.
+        /// Whether this is a deliberate reset, which may move the committed offset backwards.
         #[serde(default, skip_serializing_if = "is_false")]
         reset: bool,
     },
-    /// A group's committed offset of one partition, asked for.
+    /// A fetch of a group's committed offset for one partition.
     FetchOffset {
         group: String,
         at: TopicPartition,
-        /// The generation in which the asker is a member already; none of one that is in no group.
+        /// The generation that the fetching member has already joined; `None` if the client is not a group member.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         generation: Option<u32>,
-        /// None: nothing is committed.
+        /// The committed offset, or `None` if nothing is committed.
         offset: Option<u64>,
     },
-    /// A member's partitions in one generation: it asked at `invoked`, knew them from `from_ns` on
-    /// and gave them up, or learned that it had to, at `returned`.
+    /// A member's partitions in one generation. The member began to join at `invoked`, and knew its partitions from
+    /// `from_ns` on. At `returned` it gave them up, or learned that it had to.
     Own {
         group: String,
         generation: u32,
@@ -178,14 +178,14 @@ pub enum Operation {
         from_ns: u64,
         partitions: Vec<TopicPartition>,
     },
-    /// A member of the consumer protocol (KIP-848) was assigned a partition. It owns the partition at
-    /// least until the last commit that it sends before its next such entry.
+    /// A member of the consumer protocol (KIP-848) was assigned a partition. The member owns the partition at least
+    /// until the last commit that it sends before its next `Assign` entry for that partition.
     Assign {
         group: String,
         at: TopicPartition,
         member_epoch: u32,
     },
-    /// A member of a share group acquired records. Their content is in polls.
+    /// A member of a share group acquired records. `Poll` entries hold the records' contents.
     Acquire {
         group: String,
         at: TopicPartition,
@@ -197,8 +197,8 @@ pub enum Operation {
         at: TopicPartition,
         offsets: Vec<u64>,
     },
-    /// From `invoked` to `returned` nothing stood in the way of a group whose live members
-    /// subscribe to these partitions, and that was long enough for it to become stable.
+    /// A period, from `invoked` to `returned`, in which nothing disturbed a group whose live members subscribe to these
+    /// partitions. The period was long enough for the group to become stable.
     GroupLives {
         group: String,
         partitions: Vec<TopicPartition>,
@@ -220,25 +220,25 @@ pub struct Entry {
     pub operation: Operation,
 }
 
-/// What happened in a run.
+/// All operations of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     pub entries: Vec<Entry>,
-    /// The run ended with a phase that read every partition to the highest offset known.
-    /// Only then does a value that nobody read count against the log's tail.
+    /// Whether the run ended by reading every partition up to the highest known offset. Only then is an unread value at
+    /// the end of a log an anomaly.
     pub read_to_the_end: bool,
 }
 
-/// A line that is no entry.
+/// A line that is not a valid entry.
 #[derive(Debug)]
 pub struct MalformedLine {
-    /// Counted from 1.
+    /// The line number, counted from 1.
     pub line: usize,
     pub reason: String,
 }
 
 impl History {
-    /// One entry per line.
+    /// Serializes the history with one entry per line.
     pub fn to_json_lines(&self) -> String {
         let mut text = String::new();
         for entry in &self.entries {
@@ -249,7 +249,7 @@ impl History {
         text
     }
 
-    /// Reads what [`History::to_json_lines`] wrote; empty lines are skipped.
+    /// Parses the output of [`History::to_json_lines`]. Empty lines are skipped.
     pub fn from_json_lines(text: &str, read_to_the_end: bool) -> Result<Self, MalformedLine> {
         let mut entries = Vec::new();
         for (index, line) in text.lines().enumerate() {

@@ -1,6 +1,6 @@
 //! The options for S3, from the variables and profiles of the AWS command line.
 //!
-//! Keeps: a profile that cannot be used is an error, and never a reason to take another identity.
+//! Keeps: an unusable profile is an error, and never causes a fallback to another identity.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use chronik_types::words::shell_word;
 use super::{Options, check_endpoint, in_home, read_text, require};
 use crate::Access;
 
-/// The profile's `credential_process`. No variable has this name.
+/// The option that holds the profile's `credential_process`. No environment variable has this name.
 pub(super) const PROCESS_OPTION: &str = "credential_process";
 const KEYS: &[&[&str]] = &[&["aws_access_key_id"], &["aws_secret_access_key"]];
 const WEB_IDENTITY: &[&[&str]] = &[&["aws_web_identity_token_file", "aws_role_arn"]];
@@ -42,15 +42,16 @@ pub(super) fn options(access: &Access) -> Result<Options, String> {
     if options.has_any(WEB_IDENTITY) && !options.has_any(KEYS) {
         choose_token_service(&mut options, endpoint.as_deref())?;
     }
-    // TLS protects the body already, and its SHA-256 costs more CPU than the rest of an upload.
+    // TLS already protects the body, and the body's SHA-256 costs more CPU than the rest of an upload.
     let is_encrypted = endpoint.is_none_or(|url| url.starts_with("https"));
     options.or("aws_unsigned_payload", Some(is_encrypted.to_string()));
-    // Not every compatible store has the bulk request.
+    // Not every S3-compatible store supports bulk deletes.
     options.or("aws_disable_bulk_delete", Some("true"));
     Ok(options)
 }
 
-/// The library would send the token of any store to Amazon.
+/// Chooses the STS endpoint for a web identity token. By default, `object_store` would send the token to Amazon even if
+/// the store is not Amazon's.
 fn choose_token_service(options: &mut Options, endpoint: Option<&str>) -> Result<(), String> {
     const STS: &str = "aws_endpoint_url_sts";
     let is_amazons = |url: Url| {
@@ -61,7 +62,7 @@ fn choose_token_service(options: &mut Options, endpoint: Option<&str>) -> Result
         .and_then(Url::parse)
         .is_some_and(|url| !is_amazons(url))
     {
-        // As in AWS's own tools, this variable is for all services.
+        // As in AWS's own tools, `AWS_ENDPOINT_URL` applies to all services.
         let common = options
             .get("aws_endpoint_url")
             .or_else(|| options.get("aws_endpoint"))
@@ -74,7 +75,7 @@ fn choose_token_service(options: &mut Options, endpoint: Option<&str>) -> Result
     check_endpoint(options.get(STS), "AWS_ENDPOINT_URL_STS")
 }
 
-/// The variables win over the profile.
+/// Adds the options of the AWS profile. Environment variables take precedence over the profile.
 fn add_profile(options: &mut Options, access: &Access) -> Result<(), String> {
     let named = options
         .get("aws_profile")
@@ -159,7 +160,8 @@ fn add_profile(options: &mut Options, access: &Access) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds the keys of one section in a file of the AWS command line. Returns whether the file has it.
+/// Adds the keys of one profile in a configuration file of the AWS command line. Returns whether the file has that
+/// profile.
 fn read_profile(path: &Path, profile: &str, keys: &mut Options) -> Result<bool, String> {
     let mut exists = false;
     let mut is_wanted = false;

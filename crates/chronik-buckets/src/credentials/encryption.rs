@@ -1,4 +1,5 @@
-//! Refuses variables of server-side encryption that the library would ignore, and so upload without the key.
+//! Rejects server-side encryption variables that `object_store` would ignore, because objects would then be uploaded
+//! without the encryption key.
 
 use chronik_io::store::Cloud;
 
@@ -6,7 +7,7 @@ use super::Options;
 
 const KIND: &str = "aws_server_side_encryption";
 const KMS: &[&str] = &["aws:kms", "aws:kms:dsse"];
-/// Each variable, and the kinds that use it.
+/// Each variable, and the kinds of encryption that use it.
 const VARIABLES: [(&str, &[&str]); 3] = [
     ("aws_sse_kms_key_id", KMS),
     (
@@ -15,7 +16,7 @@ const VARIABLES: [(&str, &[&str]); 3] = [
     ),
     ("aws_sse_customer_key_base64", &["sse-c"]),
 ];
-/// Of 32 bytes, in Base64.
+/// The length of a 32-byte key in Base64.
 const CUSTOMER_KEY_CHARS: usize = 44;
 
 pub(super) fn check(cloud: Cloud, options: &Options) -> Result<(), String> {

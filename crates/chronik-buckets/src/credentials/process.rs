@@ -1,6 +1,7 @@
-//! Credentials from the command of an AWS profile's `credential_process`, which is run again before they expire.
+//! Gets credentials from the `credential_process` command of an AWS profile, and runs the command again before the
+//! credentials expire.
 //!
-//! Keeps: no error has the command's arguments or its standard output.
+//! Keeps: no error contains the command's arguments or its standard output.
 
 use std::io::{self, Read};
 use std::process::{Child, Command, Stdio};
@@ -17,9 +18,9 @@ use crate::errors::PROCESS;
 
 const RUN_MAX: Duration = Duration::from_secs(30);
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
-/// Before their expiry; at most half of their life.
+/// How long before their expiry the credentials are renewed, capped at half of their remaining lifetime.
 const RENEWAL_MS: i64 = 300_000;
-/// Between two runs.
+/// The minimum time between two runs of the command.
 const PAUSE_MS: i64 = 1_000;
 
 struct Issued {
@@ -46,7 +47,7 @@ impl std::fmt::Debug for Process {
     }
 }
 
-/// Ends the child with the request that waits for it.
+/// Kills the child process on drop, so that it ends with the request that waits for it.
 struct Running(Child);
 
 impl Drop for Running {
@@ -59,7 +60,7 @@ fn read_all(pipe: Option<impl Read + Send + 'static>) -> io::Result<oneshot::Rec
     let (reply, bytes) = oneshot::channel();
     chronik_io::thread::spawn("remote-store", move || {
         let mut bytes = Vec::new();
-        // What is cut short fails as JSON.
+        // A read error can be ignored, because truncated output fails to parse as JSON.
         drop(pipe.map(|pipe| pipe.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)));
         drop(reply.send(bytes));
     })?;
@@ -71,7 +72,7 @@ fn parse(output: &[u8]) -> Result<Issued, String> {
     if json["Version"] != 1 {
         return Err("must print \"Version\": 1".to_owned());
     }
-    // The library panics on a value that fits into no header.
+    // `object_store` panics on a value that is invalid in an HTTP header.
     let field = |name: &str| {
         json[name]
             .as_str()
@@ -97,7 +98,7 @@ fn parse(output: &[u8]) -> Result<Issued, String> {
 }
 
 impl Process {
-    /// Splits the words as a shell does, and expands nothing.
+    /// Splits the command into words as a shell does, but without any expansion.
     pub(super) fn new(command: &str) -> Result<Self, String> {
         let mut words = shlex::split(command).unwrap_or_default().into_iter();
         Ok(Self {
@@ -157,7 +158,7 @@ impl CredentialProvider for Process {
                         "prints credentials that have expired".to_owned(),
                     )
                 }
-                // The present ones serve until they expire.
+                // The current credentials stay in use until they expire.
                 Err(error) => state.error = error,
             }
             let left = state

@@ -1,4 +1,4 @@
-//! Certificates, proxies, profiles and keys for encryption, as teams have them.
+//! Tests typical setups of certificates, proxies, profiles and encryption keys.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -13,7 +13,8 @@ fn file(dir: &TempDir, name: &str, text: &str) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// A certificate that is its own CA, as MinIO's `certgen` and `openssl req -x509` make it; and its PEM.
+/// Creates a certificate that is its own CA, like those from MinIO's `certgen` and `openssl req -x509`. Returns a
+/// server configuration and the certificate's PEM.
 fn self_signed(name: &str) -> (Arc<rustls::ServerConfig>, String) {
     let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -49,7 +50,7 @@ async fn tls_server(config: Arc<rustls::ServerConfig>) -> Server {
     Server { url, heads }
 }
 
-/// Opens tunnels for the user `a` with the password `hunter2`, and keeps the requests for them.
+/// Starts a proxy that opens tunnels for the user `a` with the password `hunter2`, and records the CONNECT requests.
 async fn tunnelling_proxy() -> Server {
     let listener = net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = listener.local_addr().unwrap().to_string();
@@ -77,7 +78,7 @@ async fn tunnelling_proxy() -> Server {
 }
 
 impl Server {
-    /// An upload with these variables; the error as text.
+    /// Uploads an object with these variables set. Returns any error as text.
     async fn put(&self, variables: &[(&str, &str)]) -> Result<(), String> {
         let stored = self
             .store("s3://logs", variables)
@@ -269,7 +270,7 @@ async fn the_web_identity_token_goes_to_the_custom_endpoint_or_nowhere() {
     let proxy = tunnelling_proxy().await;
     let dir = tempfile::tempdir().unwrap();
     let token = file(&dir, "token", "hunter2");
-    // A request for Amazon would end at the proxy, which refuses it.
+    // A request to Amazon would go to the proxy, which would reject and record it.
     let identity = [
         ("AWS_WEB_IDENTITY_TOKEN_FILE", &*token),
         ("AWS_ROLE_ARN", "arn:r"),

@@ -1,4 +1,4 @@
-//! Requests to a server on loopback that sends given bytes.
+//! Tests the client against a loopback server that sends canned responses.
 
 use chronik_io::net;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -11,7 +11,7 @@ static CLIENT: Client = Client {
     timeout: Duration::from_secs(60),
 };
 
-/// Sends each response on one connection, and closes it.
+/// Starts a server that sends each response on its own connection and then closes that connection.
 async fn serve(responses: Vec<String>) -> Url {
     let listener = net::bind("127.0.0.1:0").await.unwrap();
     let url = Url::parse(&format!("http://{}/", listener.local_addr().unwrap()));

@@ -1,28 +1,30 @@
-//! What providers need beyond the standard. They are recognised by their endpoints' paths, which a custom domain keeps.
+//! The provider-specific behaviour that goes beyond the standard. A provider is recognised by the paths of its
+//! endpoints, which stay the same under a custom domain.
 
 use super::Provider;
 
 const STANDARD_SCOPES: [&str; 4] = ["openid", "profile", "email", "offline_access"];
 
-/// A provider that needs its own treatment.
+/// A provider that needs special handling.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// It lists scopes that a client may not have. An offline token would need a role, and survive a logout there.
+    /// Keycloak lists scopes that a client may not be allowed to use. An offline token would need a role, and would
+    /// survive a logout at Keycloak.
     Keycloak,
-    /// It takes one `prompt`, and its UserInfo has no groups.
+    /// Entra ID accepts only one `prompt` value, and its UserInfo response has no groups.
     Entra,
-    /// It has its own parameters for a refresh token, and only opaque access tokens.
+    /// Google has its own parameters for requesting a refresh token, and issues only opaque access tokens.
     Google,
-    /// It refuses `profile` to a new client, and sends every attribute for `openid` alone.
+    /// Cognito denies the `profile` scope to a new client, and sends every attribute for `openid` alone.
     Cognito,
-    /// Its access tokens have another `sub` than its ID tokens.
+    /// Okta's access tokens have a different `sub` than its ID tokens.
     Okta,
-    /// Any other.
+    /// Any other provider.
     Standard,
 }
 
 impl Provider {
-    /// See [`Dialect`].
+    /// Detects the provider's [`Dialect`] from its discovery document.
     pub fn dialect(&self) -> Dialect {
         let signs = [
             (
@@ -48,7 +50,8 @@ impl Provider {
         found.map_or(Dialect::Standard, |(_, _, dialect)| dialect)
     }
 
-    /// The scopes that yield a name, groups and a refresh token, and the chosen ones. A choice with a standard scope is complete.
+    /// Returns the scopes to request: the default scopes that yield a name, groups and a refresh token, plus the
+    /// `chosen` scopes. If `chosen` contains a standard scope, no default except `openid` is added.
     pub fn scope(&self, chosen: Option<&str>) -> String {
         let chosen = chosen.unwrap_or_default().split([' ', ',']);
         let usual = match self.dialect() {
@@ -72,7 +75,8 @@ impl Provider {
         scopes.join(" ")
     }
 
-    /// The `prompt` of a login. After a logout, the provider must not log the same person in without a question.
+    /// The `prompt` parameter of a login. After a logout, the provider must not log the same user in again without
+    /// prompting.
     pub fn prompt(&self, chosen: &str, follows_logout: bool) -> String {
         let has_consent = chosen.split(' ').any(|value| value == "consent");
         let prompt = match (self.dialect(), follows_logout) {
@@ -85,7 +89,7 @@ impl Provider {
         prompt.to_owned()
     }
 
-    /// Whether it is Entra ID, or the scope names an API in its way.
+    /// Whether the provider is Entra ID, or `scope` names an API in Entra ID's syntax.
     pub fn is_entra(&self, scope: &str) -> bool {
         self.dialect() == Dialect::Entra || scope.contains("api://") || scope.contains("/.default")
     }

@@ -1,4 +1,4 @@
-//! `BatchBuilder`: records in, a batch out. For clients, coordinators and tests.
+//! `BatchBuilder` builds a record batch from records. Clients, coordinators and tests use it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_types::{Timestamp, TransactionMarker};
@@ -8,19 +8,19 @@ use super::record::codec_error;
 use super::{BatchError, BatchHeader, RecordHeader, crc32c};
 use crate::{Codec, compression, varint};
 
-/// What an idempotent producer puts on a batch.
+/// The batch header fields that an idempotent producer sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProducerStamp {
-    /// Its id, 0 or greater.
+    /// The producer id, 0 or greater.
     pub producer_id: i64,
-    /// Its epoch, 0 or greater.
+    /// The producer epoch, 0 or greater.
     pub producer_epoch: i16,
     /// Sequence number of the first record; -1 in control batches.
     pub base_sequence: i32,
 }
 
 impl ProducerStamp {
-    /// Of a batch that has no idempotent producer.
+    /// The values for a batch without an idempotent producer.
     pub const NONE: Self = Self {
         producer_id: -1,
         producer_epoch: -1,
@@ -44,13 +44,14 @@ pub struct BatchBuilder {
     max_timestamp: i64,
 }
 
-/// A batch without records and timestamps that stands for one offset, as compaction leaves them.
+/// Returns a batch without records or timestamps that occupies one offset, like the empty batches that compaction
+/// leaves.
 pub fn empty_batch(offset: i64) -> Bytes {
     let built = BatchBuilder::new(Codec::None).base_offset(offset).write(0);
     built.expect("a header alone is not too large")
 }
 
-/// The control batch of a marker, at offset 0.
+/// Returns the control batch for a transaction marker, at offset 0.
 pub fn marker_batch(marker: &TransactionMarker, now: Timestamp) -> Bytes {
     let key = [[0; 2], (marker.result as i16).to_be_bytes()].concat();
     let value = [&[0; 2][..], &marker.coordinator_epoch.to_be_bytes()].concat();
@@ -67,7 +68,7 @@ pub fn marker_batch(marker: &TransactionMarker, now: Timestamp) -> Bytes {
     built.expect("a batch can hold one small record")
 }
 
-/// A batch without records that takes this many offsets, from 0 on.
+/// Returns a batch without records that occupies `offsets` offsets, starting at 0.
 pub fn filler_batch(offsets: i32) -> Bytes {
     BatchBuilder::new(Codec::None)
         .write(offsets - 1)
@@ -75,7 +76,7 @@ pub fn filler_batch(offsets: i32) -> Bytes {
 }
 
 impl BatchBuilder {
-    /// A batch at offset 0, of no idempotent producer, with an unknown leader epoch (-1).
+    /// Starts a batch at offset 0, without an idempotent producer and with an unknown leader epoch (-1).
     pub fn new(codec: Codec) -> Self {
         Self {
             codec,
@@ -119,32 +120,32 @@ impl BatchBuilder {
         self
     }
 
-    /// Makes the batch a marker, which clients may not send.
+    /// Makes the batch a control batch, which clients may not send.
     #[must_use]
     pub fn control(mut self) -> Self {
         self.control = true;
         self
     }
 
-    /// Records so far.
+    /// The number of records added so far.
     pub fn count(&self) -> i32 {
         self.count
     }
 
-    /// Bytes of the batch so far if it were not compressed.
+    /// The current size of the batch in bytes, before compression.
     pub fn size(&self) -> usize {
         RECORDS_AT + self.records.len()
     }
 
-    /// Bytes by which [`Self::size`] grows with a record that has no headers and the timestamp of the
-    /// `count` records before it.
+    /// Returns how many bytes a record adds to [`Self::size`] if it follows `count` records, has the same timestamp as
+    /// those records, and has no headers.
     pub fn record_size(count: usize, key: Option<&[u8]>, value: Option<&[u8]>) -> usize {
         let length = record_len(0, saturate(count), key, value, &[]);
         varint::len_i32(saturate(length)) + length
     }
 
-    /// Appends a record; `timestamp` is in ms. Fails, and changes nothing, if the batch would be
-    /// larger than its format can say.
+    /// Appends a record; `timestamp` is in ms. Fails, and changes nothing, if the batch would exceed the maximum size
+    /// of the format.
     pub fn push(
         &mut self,
         timestamp: i64,
@@ -186,7 +187,7 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Writes the batch. Fails without records.
+    /// Serializes the batch. Fails if the batch has no records.
     pub fn build(self) -> Result<Bytes, BatchError> {
         if self.count == 0 {
             return Err(BatchError::Empty);
@@ -235,7 +236,7 @@ impl BatchBuilder {
     }
 }
 
-/// Bytes of a record behind its length.
+/// The size of a record in bytes, excluding its length field.
 fn record_len(
     timestamp_delta: i64,
     offset_delta: i32,
@@ -265,7 +266,7 @@ fn put_nullable(out: &mut BytesMut, bytes: Option<&[u8]>) {
     out.put_slice(bytes.unwrap_or_default());
 }
 
-/// A length that `push` has checked, or will refuse because of it.
+/// Converts a length to `i32`, saturating. Saturation is harmless, because `push` rejects a record that is too long.
 fn saturate(length: usize) -> i32 {
     i32::try_from(length).unwrap_or(i32::MAX)
 }

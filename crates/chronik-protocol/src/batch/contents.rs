@@ -1,4 +1,4 @@
-//! Shows the keys, values and some headers of a batch's records while the batch is validated.
+//! Exposes the keys, values and selected headers of a batch's records to the caller while the batch is validated.
 //!
 //! Keeps I14: only a record that spans two decompressed chunks is copied, within the memory limit.
 
@@ -9,16 +9,16 @@ use super::validate::summarize;
 use super::{BatchError, RecordInfo, RecordProblem, RecordSummary};
 use crate::CodecLimits;
 
-/// What the caller wants to see of each record.
+/// The parts of each record that the caller wants to inspect.
 #[derive(Clone, Copy, Debug)]
 pub struct Excerpt {
-    /// Of the key, of the value and of a header's value.
+    /// The maximum number of bytes to expose of the key, of the value and of each header value.
     pub bytes_max: usize,
-    /// The names of the headers.
+    /// The names of the headers to expose.
     pub headers: [&'static str; 2],
 }
 
-/// The beginning of a record's fields; `None` is null.
+/// The first bytes of each of a record's fields. `None` stands for null.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecordContents<'a> {
     /// The key.
@@ -29,7 +29,7 @@ pub struct RecordContents<'a> {
     pub headers: [Option<&'a [u8]>; 2],
 }
 
-/// As [`super::inspect_records`], and shows an excerpt of each record.
+/// Like [`super::inspect_records`], but also passes an excerpt of each record to `visit`.
 pub fn inspect_contents(
     batch: &[u8],
     limits: CodecLimits,
@@ -70,7 +70,7 @@ pub fn inspect_contents(
 /// A range of [`RecordStream::kept`], or null.
 type Field = Option<Range<usize>>;
 
-/// Reads one record from its key on.
+/// Reads the fields of one record, starting at its key.
 struct Fields<'s, 'a> {
     stream: &'s mut RecordStream<'a>,
     excerpt: &'s Excerpt,
@@ -114,7 +114,7 @@ impl Fields<'_, '_> {
         }
     }
 
-    /// Reads a header's name; its index if the caller wants that header.
+    /// Reads a header's name. Returns its index in [`Excerpt::headers`] if the caller wants that header.
     fn header_name(&mut self) -> Result<Option<usize>, RecordProblem> {
         let length = self.stream.length()?.ok_or(RecordProblem::Length(-1))?;
         let names = &self.excerpt.headers;
@@ -144,7 +144,7 @@ mod tests {
         }
     }
 
-    /// Records of many sizes, so that some span the chunks of a codec.
+    /// Builds a batch with records of many sizes, so that some records span two decompressed chunks.
     fn batch(codec: Codec, count: u8) -> Bytes {
         let mut builder = BatchBuilder::new(codec);
         for n in 0..count {

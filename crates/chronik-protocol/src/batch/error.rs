@@ -1,94 +1,94 @@
-//! What can be wrong with a batch, and with a record in it.
+//! The errors of record batches and of the records in them.
 
 use std::fmt;
 
-/// Why bytes are not the batch they should be.
+/// The reason why a batch is invalid or cannot be built.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum BatchError {
-    /// The buffer ends within the batch. Nothing at all counts as this too.
+    /// The buffer is empty, or ends before the batch does.
     Truncated {
-        /// Bytes the batch takes, as far as is known.
+        /// The size of the batch in bytes, as far as it is known.
         needed: usize,
-        /// Bytes there are.
+        /// The number of bytes available.
         left: usize,
     },
-    /// Bytes follow the first batch: another one, or garbage.
+    /// The first batch is followed by more bytes: another batch, or garbage.
     MoreThanOneBatch {
-        /// Bytes of the first.
+        /// The size of the first batch in bytes.
         size: usize,
-        /// Bytes there are.
+        /// The size of the buffer in bytes.
         buffer: usize,
     },
-    /// Larger than the caller allows.
+    /// The batch is larger than the caller allows.
     TooLarge {
-        /// Bytes of the batch.
+        /// The size of the batch in bytes.
         size: usize,
         /// The limit.
         max: usize,
     },
     /// Magic 0 or 1: a format before Kafka 0.11.
     OldMagic(i8),
-    /// A magic that does not exist.
+    /// The magic byte is unknown.
     UnknownMagic(i8),
-    /// A length that cannot hold a header.
+    /// The length field is too small for a batch header.
     Length(i32),
-    /// The CRC does not fit the bytes.
+    /// The CRC does not match the batch's contents.
     Crc {
-        /// As stored.
+        /// The CRC stored in the header.
         stored: u32,
-        /// As it should be.
+        /// The CRC computed from the contents.
         computed: u32,
     },
-    /// A codec that does not exist.
+    /// The compression codec is unknown.
     Codec(u8),
-    /// The count is below 1, or not the last offset delta plus one.
+    /// The record count is below 1, or differs from the last offset delta plus one.
     Count {
-        /// Records, as claimed.
+        /// The record count in the header.
         count: i32,
-        /// Offset of the last record, from the base offset.
+        /// The offset of the last record, relative to the base offset.
         last_offset_delta: i32,
     },
-    /// A producer id without a sequence number.
+    /// The batch has a producer id but no sequence number.
     BaseSequence {
-        /// The producer.
+        /// The producer id.
         producer_id: i64,
         /// The sequence number, below zero.
         base_sequence: i32,
     },
     /// A record is malformed.
     Record {
-        /// Which, from 0.
+        /// The index of the record in the batch, from 0.
         index: i32,
-        /// How.
+        /// The defect of the record.
         problem: RecordProblem,
     },
     /// Bytes follow the last record.
     TrailingBytes(usize),
-    /// The compressed records are malformed, in the codec's own words.
+    /// The codec reported that the compressed records are malformed.
     Compression {
         /// The codec's name.
         codec: &'static str,
-        /// What it said.
+        /// The codec's error message.
         message: String,
     },
     /// Decompression or compression needs more memory or output than the caller allows.
     OverBudget,
-    /// A batch was to be built without records.
+    /// The caller tried to build a batch without records.
     Empty,
 }
 
-/// What is wrong with a record.
+/// The reason why a record is malformed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RecordProblem {
-    /// The records end within it.
+    /// The data ends in the middle of the record.
     Truncated,
     /// A varint is too large for its type.
     VarintOverflow,
-    /// A length is below -1, or -1 where null is not legal, or leads out of the record.
+    /// A length is below -1, is -1 for a field that cannot be null, or extends beyond the record.
     Length(i32),
-    /// The record's length leaves bytes over.
+    /// The record has extra bytes after its last field.
     Trailing(usize),
-    /// The offset delta is out of order, or beyond the batch's last.
+    /// The offset delta is out of order, or greater than the batch's last offset delta.
     OffsetDelta(i32),
 }
 

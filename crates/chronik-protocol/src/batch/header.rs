@@ -1,9 +1,9 @@
-//! The 61 bytes before the records, and the few of them that a broker rewrites.
+//! The 61-byte batch header, and the functions with which a broker rewrites some of its fields.
 
 use super::{BatchError, ProducerStamp, crc32c};
 use crate::Codec;
 
-/// Where things are; see the picture in the parent module.
+/// The byte positions of the header fields; see the layout in the parent module.
 pub(super) const LENGTH_AT: usize = 8;
 pub(super) const EPOCH_AT: usize = 12;
 pub(super) const MAGIC_AT: usize = 16;
@@ -15,7 +15,7 @@ const PRODUCER_AT: usize = 43;
 pub(super) const COUNT_AT: usize = 57;
 pub(super) const RECORDS_AT: usize = 61;
 
-/// What `length` does not count: itself and the base offset.
+/// The bytes that the `length` field does not count: the base offset and the field itself.
 pub(super) const OVERHEAD: usize = 12;
 
 pub(super) const CODEC_BITS: i16 = 0x07;
@@ -24,52 +24,52 @@ const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
 pub(super) const DELETE_HORIZON: i16 = 1 << 6;
 
-/// Who set the timestamps of a batch.
+/// Whether the producer or the leader set the timestamps of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum TimestampType {
-    /// The producer, a record at a time.
+    /// The producer set the timestamp of each record.
     CreateTime,
-    /// The leader: all records have the max timestamp.
+    /// The leader set the batch's max timestamp, which applies to all records.
     LogAppendTime,
 }
 
-/// The header as the wire has it, sentinels (-1) included.
+/// The batch header as it is on the wire, including sentinel values (-1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchHeader {
     /// Offset of the first record.
     pub base_offset: i64,
     /// Bytes after the length field, at least 49.
     pub length: i32,
-    /// Epoch of the leader that appended it.
+    /// Epoch of the leader that appended the batch.
     pub partition_leader_epoch: i32,
     /// CRC-32C from the attributes to the end.
     pub crc: u32,
-    /// See the methods.
+    /// The attribute bits, which methods such as [`Self::codec`] decode.
     pub attributes: i16,
-    /// Offset of the last record, from the base offset.
+    /// Offset of the last record, relative to the base offset.
     pub last_offset_delta: i32,
-    /// What the records' timestamps count from; the delete horizon if that bit is set. In ms.
+    /// The base of the records' timestamp deltas, in ms. It is also the delete horizon if that attribute is set.
     pub base_timestamp: i64,
     /// The greatest timestamp, in ms.
     pub max_timestamp: i64,
-    /// -1 if the producer is not idempotent.
+    /// The producer id; -1 if the producer is not idempotent.
     pub producer_id: i64,
-    /// -1 if the producer is not idempotent.
+    /// The producer epoch; -1 if the producer is not idempotent.
     pub producer_epoch: i16,
     /// Sequence number of the first record; -1 if the producer is not idempotent.
     pub base_sequence: i32,
-    /// Records in the batch.
+    /// The number of records in the batch.
     pub count: i32,
 }
 
 impl BatchHeader {
-    /// Bytes of a header.
+    /// The size of a header in bytes.
     pub const SIZE: usize = RECORDS_AT;
 
-    /// Reads the header at the start of `bytes`, which may end after it. Checks magic and length,
-    /// and nothing else.
+    /// Parses the header at the start of `bytes`, which need not contain the records. Checks only the magic and the
+    /// length.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
-        // The magic stands at the same place in all formats.
+        // The magic byte is at the same position in all formats.
         match bytes.get(MAGIC_AT).map(|magic| magic.cast_signed()) {
             Some(2) | None => {}
             Some(magic @ (0 | 1)) => return Err(BatchError::OldMagic(magic)),
@@ -101,7 +101,7 @@ impl BatchHeader {
         }
     }
 
-    /// Bytes of the whole batch.
+    /// The size of the whole batch in bytes.
     pub fn size(&self) -> usize {
         usize::try_from(self.length).unwrap_or(0) + OVERHEAD
     }
@@ -117,19 +117,19 @@ impl BatchHeader {
         self.last_offset().saturating_add(1)
     }
 
-    /// Whether the CRC fits the batch, with which `bytes` begin.
+    /// Whether the CRC matches the batch at the start of `bytes`.
     pub fn checksum_fits(&self, bytes: &[u8]) -> bool {
         let covered = bytes.get(ATTRIBUTES_AT..self.size());
         covered.is_some_and(|covered| crc32c(covered) == self.crc)
     }
 
-    /// How the records are compressed; an error if the number means nothing.
+    /// Returns the compression codec of the records, or an error if the codec id is unknown.
     pub fn codec(&self) -> Result<Codec, BatchError> {
         let id = self.attributes.to_be_bytes()[1] & 0x07;
         Codec::from_id(id).ok_or(BatchError::Codec(id))
     }
 
-    /// Who set the timestamps.
+    /// Whether the timestamps are create time or log append time.
     pub fn timestamp_type(&self) -> TimestampType {
         match self.attributes & LOG_APPEND_TIME {
             0 => TimestampType::CreateTime,
@@ -142,22 +142,23 @@ impl BatchHeader {
         self.attributes & TRANSACTIONAL != 0
     }
 
-    /// Whether it is a marker that only brokers write.
+    /// Whether this is a control batch, which only brokers write.
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL != 0
     }
 
-    /// Until when tombstones and markers are kept, in ms, once the cleaner has seen the batch.
+    /// The time in ms until which the batch's tombstones and markers are kept. Returns `None` until the log cleaner has
+    /// set it.
     pub fn delete_horizon(&self) -> Option<i64> {
         (self.attributes & DELETE_HORIZON != 0).then_some(self.base_timestamp)
     }
 
-    /// Whether an idempotent or transactional producer sent it.
+    /// Whether an idempotent or transactional producer sent the batch.
     pub fn has_producer(&self) -> bool {
         self.producer_id >= 0
     }
 
-    /// The attributes' bits, for builders.
+    /// Computes the attribute bits for a new batch.
     pub(super) fn attributes_of(codec: Codec, transactional: bool, control: bool) -> i16 {
         let flag = |set: bool, bit: i16| if set { bit } else { 0 };
         i16::from(codec.id()) | flag(transactional, TRANSACTIONAL) | flag(control, CONTROL)
@@ -170,19 +171,19 @@ fn at<const N: usize>(header: &[u8; RECORDS_AT], offset: usize) -> [u8; N] {
     bytes
 }
 
-/// Sets where a batch stands in the log. The CRC does not cover it.
+/// Sets the base offset and the leader epoch of a batch. The CRC does not cover these fields.
 ///
 /// # Panics
-/// If `batch` is shorter than a header: it was validated before.
+/// If `batch` is shorter than a header. The caller must have validated the batch.
 pub fn rewrite_base_offset_and_epoch(batch: &mut [u8], base_offset: i64, leader_epoch: i32) {
     batch[..LENGTH_AT].copy_from_slice(&base_offset.to_be_bytes());
     batch[EPOCH_AT..MAGIC_AT].copy_from_slice(&leader_epoch.to_be_bytes());
 }
 
-/// Sets the producer, and redoes the CRC if that changes the batch. `batch` holds exactly one.
+/// Sets the producer fields, and recomputes the CRC if they change. `batch` must hold exactly one batch.
 ///
 /// # Panics
-/// If `batch` is shorter than a header: it was validated before.
+/// If `batch` is shorter than a header. The caller must have validated the batch.
 pub fn set_producer(batch: &mut [u8], producer: ProducerStamp) {
     let mut fields = [0; COUNT_AT - PRODUCER_AT];
     fields[..8].copy_from_slice(&producer.producer_id.to_be_bytes());
@@ -195,18 +196,18 @@ pub fn set_producer(batch: &mut [u8], producer: ProducerStamp) {
     }
 }
 
-/// Makes `timestamp` (ms) the time of all records; redoes the CRC.
+/// Sets `timestamp` (ms) as the log append time of all records, and recomputes the CRC.
 ///
 /// # Panics
-/// If `batch` is shorter than a header: it was validated before.
+/// If `batch` is shorter than a header. The caller must have validated the batch.
 pub fn set_log_append_time(batch: &mut [u8], timestamp: i64) {
     set_max_timestamp(batch, TimestampType::LogAppendTime, timestamp);
 }
 
-/// Sets the max timestamp (ms) and who set it; redoes the CRC. `batch` holds exactly one.
+/// Sets the max timestamp (ms) and the timestamp type, and recomputes the CRC. `batch` must hold exactly one batch.
 ///
 /// # Panics
-/// If `batch` is shorter than a header: it was validated before.
+/// If `batch` is shorter than a header. The caller must have validated the batch.
 pub fn set_max_timestamp(batch: &mut [u8], kind: TimestampType, timestamp: i64) {
     let [high, low] = LOG_APPEND_TIME.to_be_bytes();
     let attributes = &mut batch[ATTRIBUTES_AT..ATTRIBUTES_AT + 2];
@@ -225,8 +226,8 @@ pub fn set_max_timestamp(batch: &mut [u8], kind: TimestampType, timestamp: i64) 
     batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// The headers of batches that follow each other in a buffer, such as a piece of a log. It
-/// checks no CRC, ends cleanly where the buffer cuts a batch off, and at once after an error.
+/// Iterates over the headers of consecutive batches in a buffer, such as a part of a log. The iterator does not check
+/// CRCs. It ends without an error at a truncated batch, and ends immediately after it returns an error.
 #[derive(Clone, Debug)]
 pub struct BatchIter<'a> {
     buffer: &'a [u8],
@@ -244,14 +245,14 @@ impl<'a> BatchIter<'a> {
         }
     }
 
-    /// Where the next batch starts: after the last one, the bytes in whole batches.
+    /// The position where the next batch starts. After the last batch, this is the total size of the complete batches.
     pub fn position(&self) -> usize {
         self.position
     }
 }
 
 impl Iterator for BatchIter<'_> {
-    /// Where a batch starts in the buffer, and its header.
+    /// The position of a batch in the buffer, and its header.
     type Item = Result<(usize, BatchHeader), BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -1,7 +1,7 @@
-//! Rebuilds a produced batch: in the codec that its topic requires, with sequential offsets.
+//! Rebuilds a produced batch with the codec that its topic requires and with sequential offsets.
 //!
-//! Timestamps and the producer stay as they are. As in Kafka, the max timestamp is that of the
-//! records, and a timestamp type or delete horizon that the producer set is cleared.
+//! The timestamps and the producer fields are unchanged. As in Kafka, the max timestamp is recomputed from the records,
+//! and a timestamp type or delete horizon that the producer set is cleared.
 
 use bytes::{Bytes, BytesMut};
 
@@ -11,8 +11,8 @@ use super::stream::{RecordHead, RecordStream};
 use super::{BatchError, BatchHeader};
 use crate::{CodecLimits, Compression};
 
-/// Rebuilds a batch that [`super::inspect_records`] passed. Fails with [`BatchError::TooLarge`] as
-/// soon as the result exceeds `size_max`.
+/// Rebuilds a batch that [`super::inspect_records`] has accepted. Fails with [`BatchError::TooLarge`] as soon as the
+/// result exceeds `size_max`.
 pub fn recompress(
     batch: &[u8],
     how: Compression,
@@ -46,7 +46,7 @@ mod tests {
             producer_epoch: 1,
             base_sequence: 42,
         });
-        // Several chunks, so that fields lie across their ends.
+        // The records fill several chunks, so that some fields span a chunk boundary.
         for n in 0..3000 {
             let value = format!("value {n} of a batch that packs well");
             let key = Some(b"k".as_slice());

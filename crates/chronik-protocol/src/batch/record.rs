@@ -1,9 +1,9 @@
-//! The records of a batch with their keys, values and headers, for clients and coordinators.
+//! Parses the records of a batch with their keys, values and headers. Clients and coordinators use this module.
 //!
-//! A record is its length, attributes (unused), timestamp delta, offset delta, key, value and
-//! headers; all integers but the attributes are zigzag varints, a length of -1 is null.
-//! Keeps I14: a compressed batch is decompressed up to a budget, and records are slices of the
-//! result. Absent: reading in constant memory, which `stream` does for the broker.
+//! A record consists of its length, attributes (unused), timestamp delta, offset delta, key, value and headers. All
+//! integers except the attributes are zigzag varints, and a length of -1 means null. Keeps I14: a compressed batch is
+//! decompressed up to a budget, and records are slices of the result. Absent: reading in constant memory, which
+//! `stream` does for the broker.
 
 use std::ops::Range;
 
@@ -15,38 +15,38 @@ use crate::Codec;
 use crate::compression::{self, Failure};
 use crate::varint::{self, VarintError};
 
-/// A record. Its bytes are slices of the batch, or of its uncompressed records.
+/// A record. Its bytes are slices of the batch, or of the decompressed records if the batch is compressed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
-    /// Where it stands in the log.
+    /// The record's offset in the log.
     pub offset: i64,
-    /// In ms since 1970.
+    /// The timestamp in ms since 1970.
     pub timestamp: i64,
-    /// What compaction and partitioning go by.
+    /// The key, which compaction and partitioning use.
     pub key: Option<Bytes>,
-    /// The payload; null is a tombstone where the topic is compacted.
+    /// The payload. In a compacted topic, null is a tombstone.
     pub value: Option<Bytes>,
-    /// In the producer's order; keys may repeat. Two bytes of the batch can make one, about 70
-    /// bytes in memory: read a stranger's records one at a time.
+    /// The headers in the producer's order; keys may repeat. A header can take only two bytes in the batch but about 70
+    /// bytes in memory, so read untrusted records one at a time.
     pub headers: Vec<RecordHeader>,
 }
 
 /// A header of a record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecordHeader {
-    /// UTF-8 by convention; not checked.
+    /// The header's name. It is UTF-8 by convention, but that is not checked.
     pub key: Bytes,
-    /// Any bytes.
+    /// The header's value, which can be any bytes.
     pub value: Option<Bytes>,
 }
 
-/// Where the parts of a record are.
+/// A parsed record, with its key and value as byte ranges.
 struct RawRecord {
     timestamp_delta: i64,
     offset_delta: i32,
     key: Option<Range<usize>>,
     value: Option<Range<usize>>,
-    /// Where the next record starts.
+    /// The position where the next record starts.
     end: usize,
 }
 
@@ -78,7 +78,7 @@ fn parse_record(
     if count < 0 {
         return Err(RecordProblem::Length(count));
     }
-    // A header takes two bytes at least, so a lie ends with the record.
+    // A header takes at least two bytes, so a false count fails at the end of the record.
     for _ in 0..count {
         let key = c.nullable()?.ok_or(RecordProblem::Length(-1))?;
         let value = c.nullable()?;
@@ -147,20 +147,20 @@ impl From<VarintError> for RecordProblem {
     }
 }
 
-/// The records of one batch, in order; ends after the first error.
+/// Iterates over the records of one batch in order, and ends after the first error.
 #[derive(Debug)]
 pub struct RecordIter {
     header: BatchHeader,
-    /// Uncompressed.
+    /// The uncompressed records.
     records: Bytes,
     position: usize,
     index: i32,
 }
 
 impl RecordIter {
-    /// Opens the batch at the start of `batch`. Compressed records take at most `budget` bytes,
-    /// or it fails with [`BatchError::OverBudget`]; uncompressed ones are not copied. The CRC is
-    /// not checked, and a control batch is read like any other.
+    /// Starts reading the batch at the start of `batch`. Fails with [`BatchError::OverBudget`] if compressed records
+    /// decompress to more than `budget` bytes. Uncompressed records are not copied. The CRC is not checked, and a
+    /// control batch is read like any other.
     pub fn new(batch: &Bytes, budget: usize) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(batch)?;
         let size = header.size();
@@ -221,7 +221,7 @@ impl Iterator for RecordIter {
         let index = self.index;
         if index >= self.header.count {
             let left = self.records.len() - self.position;
-            // Said once: afterwards nothing is left.
+            // Skips the trailing bytes, so that they are reported only once.
             self.position = self.records.len();
             return (index == self.header.count && left > 0)
                 .then_some(Err(BatchError::TrailingBytes(left)));
@@ -255,7 +255,7 @@ pub(super) fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
     }
 }
 
-/// Whether a control batch has the marker that aborts a transaction.
+/// Whether a control batch holds an abort marker.
 #[must_use]
 pub fn is_abort_marker(batch: &Bytes) -> bool {
     /// A control batch holds one small record.

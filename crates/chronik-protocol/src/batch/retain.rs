@@ -1,9 +1,9 @@
-//! Taking records out of a batch that is in a log, as compaction does.
+//! Removes records from a stored batch, for compaction.
 //!
-//! What stays keeps its offset, timestamp, key, value and headers, and the batch its base and
-//! last offset, producer, sequence, leader epoch and codec: consumers and producers' state see no
-//! difference but the missing records. Keeps I14: the records are read as a stream.
-//! Absent: which records stay, and the CRC of what comes in, which the caller has checked.
+//! A retained record keeps its offset, timestamp, key, value and headers. The batch keeps its base offset, last offset,
+//! producer, sequence, leader epoch and codec. The missing records are therefore the only change that is visible to
+//! consumers and to the producer state. Keeps I14: the records are read as a stream. Absent: deciding which records to
+//! retain, and checking the input's CRC, which the caller has done.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -15,19 +15,19 @@ use super::stream::{RecordHead, RecordStream};
 use super::{BatchError, BatchHeader, RecordProblem};
 use crate::{CodecLimits, varint};
 
-/// What decides whether a record stays.
+/// The fields of a record that decide whether compaction retains it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredRecord<'a> {
-    /// Where it stands in the log.
+    /// The record's offset in the log.
     pub offset: i64,
-    /// What it is about.
+    /// The record's key.
     pub key: Option<&'a [u8]>,
     /// False for a tombstone.
     pub has_value: bool,
 }
 
-/// Visits every record in order, and returns the decompressed bytes of all of them. Fails where
-/// the records are not what the header says.
+/// Visits every record in order, and returns the total decompressed size in bytes. Fails if the records do not match
+/// the batch header.
 pub fn for_each_record(
     batch: &[u8],
     limits: CodecLimits,
@@ -37,7 +37,7 @@ pub fn for_each_record(
     let mut previous = -1;
     for index in 0..stream.header.count {
         let read = Fields::read(&mut stream).and_then(|fields| {
-            // Earlier compaction may have left gaps, but no other order.
+            // An earlier compaction may have left gaps, but the offsets must still increase.
             let delta = fields.head.offset_delta;
             if delta <= previous || delta > stream.header.last_offset_delta {
                 return Err(RecordProblem::OffsetDelta(delta));
@@ -51,9 +51,9 @@ pub fn for_each_record(
     stream.end()
 }
 
-/// The batch, which [`for_each_record`] passed, with the records for which `keep` holds. With a
-/// delete horizon (ms) its tombstones and markers may be removed at that time; a horizon that it
-/// has already stays. `None` if no record stays.
+/// Rewrites a batch that [`for_each_record`] has accepted, with only the records for which `keep` returns true.
+/// `delete_horizon` (ms) sets the time at which the batch's tombstones and markers may be removed; without that
+/// argument, the batch keeps any existing horizon. Returns `None` if no record is retained.
 pub fn retain(
     batch: &[u8],
     delete_horizon: Option<i64>,
@@ -82,8 +82,8 @@ pub fn retain(
     rewrite(batch, &target, limits, select)
 }
 
-/// The batch at the start of `batch` without any record, uncompressed: it stands for its
-/// producer's sequence and for the offsets.
+/// Returns the batch at the start of `batch`, uncompressed and without any records. The empty batch preserves the
+/// producer's sequence number and the offset range.
 pub fn without_records(batch: &[u8]) -> Result<Bytes, BatchError> {
     let attributes = BatchHeader::parse(batch)?.attributes & !(CODEC_BITS | DELETE_HORIZON);
     let mut out = batch[..RECORDS_AT].to_vec();
@@ -93,7 +93,7 @@ pub fn without_records(batch: &[u8]) -> Result<Bytes, BatchError> {
     seal(out)
 }
 
-/// A record up to its value. Its key is in the stream's buffer.
+/// The fields of a record before its value. The key is in the stream's buffer.
 struct Fields {
     head: RecordHead,
     has_key: bool,
@@ -120,7 +120,7 @@ impl Fields {
 }
 
 fn put_length(out: &mut BytesMut, length: Option<usize>) {
-    // A length that was read as an `i32`.
+    // The conversion cannot fail, because the length was read as an `i32`.
     let length = length.and_then(|length| i32::try_from(length).ok());
     varint::put_i32(out, length.unwrap_or(-1));
 }

@@ -18,7 +18,7 @@ use crate::{Codec, CodecDemand, CodecLimits, Compression, varint};
 /// Compression takes about this many times as long as decompression.
 const COMPRESSION_COST: usize = 16;
 
-/// What rewriting a batch is expected to use, if the result has at most `size_max` bytes.
+/// Estimates the memory and work needed to rewrite a batch into a result of at most `size_max` bytes.
 pub fn rewrite_demand(
     batch: &[u8],
     how: Compression,
@@ -35,18 +35,19 @@ pub fn rewrite_demand(
     }
 }
 
-/// The batch that [`rewrite`] writes.
+/// The parameters of the batch that [`rewrite`] writes.
 pub(super) struct Target {
     pub(super) how: Compression,
-    /// Without the codec.
+    /// The attributes without the codec bits.
     pub(super) attributes: i16,
     pub(super) base_timestamp: i64,
-    /// Bytes of the whole batch, beyond which it fails with [`BatchError::TooLarge`].
+    /// The maximum size of the whole batch in bytes. A larger result fails with [`BatchError::TooLarge`].
     pub(super) size_max: usize,
 }
 
-/// Reads the record at an index as far as it needs. To copy the record it returns its head, and
-/// puts the fields that it has read after the head into the buffer. Otherwise it skips the record.
+/// A function that decides whether to copy the record at an index, and reads as much of the record as it needs. To copy
+/// the record, the function returns the record's head and writes any later fields that it has consumed into the buffer.
+/// Otherwise it skips the record and returns `None`.
 pub(super) trait Select:
     Fn(&mut RecordStream<'_>, i32, &mut BytesMut) -> Result<Option<RecordHead>, RecordProblem>
 {
@@ -57,7 +58,7 @@ impl<F> Select for F where
 {
 }
 
-/// The selected records of `batch` as a new batch; `None` if there are none.
+/// Writes the selected records of `batch` as a new batch. Returns `None` if no record is selected.
 pub(super) fn rewrite(
     batch: &[u8],
     target: &Target,
@@ -66,7 +67,7 @@ pub(super) fn rewrite(
 ) -> Result<Option<Bytes>, BatchError> {
     let Target { how, size_max, .. } = *target;
     let failed = |failure| codec_error(how.codec, failure);
-    // zstd needs the size in advance, to fit its tables to it and to put it into the frame.
+    // zstd needs the input size in advance, to size its tables and to write the size into the frame.
     let mut input_bytes = 0_usize;
     if how.codec == Codec::Zstd {
         copy(batch, target, limits, &select, |piece, _| {
@@ -113,8 +114,8 @@ pub(super) fn rewrite(
     seal(out).map(Some)
 }
 
-/// Passes the selected records to `write` in pieces, each with the memory that reading takes.
-/// Returns their count and their max timestamp.
+/// Passes the selected records to `write` in pieces, together with the memory that the reader currently uses. Returns
+/// the number of selected records and their max timestamp.
 fn copy(
     batch: &[u8],
     target: &Target,
@@ -152,7 +153,7 @@ fn copy(
     Ok((count, max_timestamp))
 }
 
-/// Writes a record's length and head; `rest` is the bytes that follow the head.
+/// Writes a record's length and head. `rest` is the number of bytes that follow the head.
 fn put_start(
     out: &mut BytesMut,
     head: RecordHead,

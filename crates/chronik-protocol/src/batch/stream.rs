@@ -1,7 +1,7 @@
 //! Reads the records of a batch field by field while they are decompressed.
 //!
-//! Keeps I14: values and headers are skipped or copied in chunks, so memory does not grow with the
-//! size of a record or of the batch. Only what the caller asks for is buffered.
+//! Keeps I14: values and headers are skipped or copied in chunks, so memory does not grow with the size of a record or
+//! of the batch. Only the fields that the caller requests are buffered.
 //!
 //! ```text
 //! begin ─┬─► key ─► value_length ─┬─► skip_rest ─► begin, or end after the last record
@@ -18,11 +18,12 @@ use crate::compression::{Decompressor, Failure};
 use crate::varint::{self, VarintError};
 use crate::{Codec, CodecDemand, CodecLimits};
 
-/// Memory that a demand includes for a key. A longer key may need a larger grant.
+/// The memory that [`read_demand`] includes for a key. A longer key may need a higher memory limit.
 const KEY_BYTES: usize = 64 << 10;
 const VARINT_BYTES_MAX: usize = 10;
 
-/// What reading the records of a batch is expected to use: nothing if they are not compressed.
+/// Estimates the memory and work needed to read the records of a batch. The estimate is zero if the batch is not
+/// compressed.
 pub fn read_demand(batch: &[u8]) -> CodecDemand {
     match split(batch) {
         Ok((_, Codec::None, _)) | Err(_) => CodecDemand::default(),
@@ -40,17 +41,18 @@ pub(super) struct RecordStream<'a> {
     pub(super) codec: Codec,
     decompressor: Decompressor<'a>,
     memory_max: usize,
-    /// All records if they are not compressed.
+    /// The current decompressed chunk, or all records if the batch is not compressed.
     chunk: Cow<'a, [u8]>,
     /// Position in `chunk`.
     at: usize,
-    /// Bytes of all earlier chunks.
+    /// The total size of all earlier chunks in bytes.
     before: usize,
-    /// Where the current record ends, counted like [`Self::position`].
+    /// The end of the current record, counted like [`Self::position`].
     record_end: usize,
-    /// The current record's key if the caller asked for it, or what [`Self::keep`] has copied.
+    /// The current record's key if the caller requested it, or the bytes that [`Self::keep`] has copied.
     pub(super) key: Vec<u8>,
-    /// Why the stream ended early. Kept here so that the error of every field is small.
+    /// The reason why the stream ended early. It is stored here so that the error type of the field readers stays
+    /// small.
     failure: Option<Failure>,
 }
 
@@ -58,7 +60,7 @@ pub(super) struct RecordStream<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct RecordHead {
     pub(super) attributes: u8,
-    /// In ms since 1970.
+    /// The timestamp in ms since 1970.
     pub(super) timestamp: i64,
     pub(super) offset_delta: i32,
 }
@@ -91,7 +93,7 @@ impl<'a> RecordStream<'a> {
         self.before + self.at
     }
 
-    /// Bytes of resident memory.
+    /// The resident memory that the reader uses, in bytes.
     pub(super) fn memory(&self) -> usize {
         self.decompressor.memory() + self.key.len()
     }
@@ -117,7 +119,7 @@ impl<'a> RecordStream<'a> {
         })
     }
 
-    /// Skips the key; whether there is one.
+    /// Skips the key. Returns `false` if the key is null.
     #[inline]
     pub(super) fn skip_key(&mut self) -> Result<bool, RecordProblem> {
         let length = self.length()?;
@@ -125,7 +127,7 @@ impl<'a> RecordStream<'a> {
         Ok(length.is_some())
     }
 
-    /// Reads the key into [`Self::key`]; whether there is one.
+    /// Reads the key into [`Self::key`]. Returns `false` if the key is null.
     pub(super) fn read_key(&mut self) -> Result<bool, RecordProblem> {
         self.key.clear();
         let Some(length) = self.length()? else {
@@ -141,7 +143,8 @@ impl<'a> RecordStream<'a> {
         self.record_end <= self.before + self.chunk.len()
     }
 
-    /// Passes a field of a checked `length`. Returns where its first `bytes_max` are in [`Self::kept`].
+    /// Consumes a field whose `length` has been checked. Returns the range of [`Self::kept`] that holds the field's
+    /// first `bytes_max` bytes.
     #[inline]
     pub(super) fn keep(
         &mut self,
@@ -166,7 +169,7 @@ impl<'a> RecordStream<'a> {
         if is_in_chunk { &self.chunk } else { &self.key }
     }
 
-    /// Appends the next bytes to [`Self::key`].
+    /// Appends the next `length` bytes to [`Self::key`].
     fn copy(&mut self, length: usize) -> Result<(), RecordProblem> {
         let end = self.key.len() + length;
         while self.key.len() < end {
@@ -183,7 +186,7 @@ impl<'a> RecordStream<'a> {
         Ok(())
     }
 
-    /// Reads the length of a key or value, which is `None` for null and lies within the record.
+    /// Reads the length of a key or value, and checks that the field fits in the record. Returns `None` for null.
     #[inline]
     pub(super) fn length(&mut self) -> Result<Option<usize>, RecordProblem> {
         let length = match self.int()? {
@@ -204,7 +207,8 @@ impl<'a> RecordStream<'a> {
         if count < 0 {
             return Err(RecordProblem::Length(count));
         }
-        // A wrong count ends with the record, because the length of each key is checked against it.
+        // A false count fails at the end of the record, because the length of each header key is checked against the
+        // remaining bytes.
         for _ in 0..count {
             let key = self.length()?.ok_or(RecordProblem::Length(-1))?;
             self.skip(key)?;
@@ -217,9 +221,10 @@ impl<'a> RecordStream<'a> {
         }
     }
 
-    /// The next bytes of the current record, unchecked; empty at its end.
+    /// Returns the next bytes of the current record without validating them, or an empty slice at the end of the
+    /// record.
     pub(super) fn next_piece(&mut self) -> Result<&[u8], RecordProblem> {
-        /// Small enough for the caller to check its limits between pieces.
+        /// A piece is small enough for the caller to check its limits between pieces.
         const PIECE_BYTES: usize = 64 << 10;
         let left = self.record_left()?;
         if left > 0 {
@@ -230,7 +235,7 @@ impl<'a> RecordStream<'a> {
         Ok(&self.chunk[start..self.at])
     }
 
-    /// Checks that nothing follows the last record. Returns the decompressed bytes of all records.
+    /// Checks that nothing follows the last record. Returns the total decompressed size in bytes.
     pub(super) fn end(&mut self) -> Result<usize, BatchError> {
         if self.fill().is_ok() {
             return Err(BatchError::TrailingBytes(self.chunk.len() - self.at));
@@ -241,7 +246,8 @@ impl<'a> RecordStream<'a> {
         }
     }
 
-    /// The error for a problem in the record at `index`, which may be the codec's.
+    /// Converts a problem in the record at `index` to a batch error. If the codec failed, returns the codec's error
+    /// instead.
     pub(super) fn error(&mut self, index: i32, problem: RecordProblem) -> BatchError {
         match self.failure.take() {
             Some(failure) => codec_error(self.codec, failure),

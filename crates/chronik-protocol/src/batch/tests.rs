@@ -1,4 +1,4 @@
-//! Batches that are right, broken in one place each, or random; I14 for what strangers produce.
+//! Tests with valid batches, batches with one defect each, and random batches. They check I14 for untrusted producers.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -41,7 +41,7 @@ fn build(builder: BatchBuilder, records: &[Plain]) -> Bytes {
     builder.build().expect("has records")
 }
 
-/// Three records whose newest is the second, the last without a key.
+/// Builds a batch of three records. The second has the greatest timestamp, and the last has no key.
 fn sample(codec: Codec) -> Vec<u8> {
     let records = [
         (1000, Some(b"a".to_vec()), Some(b"1".to_vec()), vec![]),
@@ -51,7 +51,7 @@ fn sample(codec: Codec) -> Vec<u8> {
     build(BatchBuilder::new(codec).base_offset(5), &records).to_vec()
 }
 
-/// Puts the length and the CRC right after a change.
+/// Recomputes the length and the CRC after a change.
 fn mend(batch: &mut [u8]) {
     let length = u32::try_from(batch.len() - 12).expect("small");
     batch[8..12].copy_from_slice(&length.to_be_bytes());
@@ -228,7 +228,7 @@ fn an_lz4_frame_that_java_cannot_read_is_refused() {
     builder.push(0, None, Some(b"value"), &[]).expect("fits");
     let good = builder.build().expect("has a record");
     assert!(inspect(&good).is_ok());
-    // Byte 4 of the frame: version in two bits, then whether blocks are independent.
+    // Byte 4 of the frame has two version bits, followed by the flag for independent blocks.
     for (at, bits) in [(4, 0b0010_0000), (4, 0b1000_0000), (0, 1)] {
         let mut bad = good.to_vec();
         bad[header::RECORDS_AT + at] ^= bits;
@@ -242,7 +242,8 @@ fn an_lz4_frame_that_java_cannot_read_is_refused() {
 
 #[test]
 fn a_malformed_record_is_named() {
-    // The first record: length, attributes, timestamp, offset, key of one byte at 65, value.
+    // The first record starts at byte 61 with its length, attributes, timestamp delta and offset delta. The length of
+    // its one-byte key is at 65, and the value follows the key.
     let changed = |at: usize, value: u8| {
         refusal(|batch| {
             batch[at] = value;

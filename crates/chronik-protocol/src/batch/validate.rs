@@ -1,8 +1,8 @@
-//! What every produced batch must satisfy before it is stored.
+//! The checks that every produced batch must pass before it is stored.
 //!
-//! Keeps I14: nothing is allocated for an uncompressed batch, and a compressed one is read as a
-//! stream. Absent: what depends on the topic (keys, limits on timestamps and sizes, codecs) and
-//! the refusal of control batches, which replicas accept.
+//! Keeps I14: nothing is allocated for an uncompressed batch, and a compressed one is read as a stream. Absent: checks
+//! that depend on the topic (keys, limits on timestamps and sizes, codecs), and rejecting control batches, because
+//! replicas accept them.
 
 use super::header::{ATTRIBUTES_AT, LENGTH_AT, OVERHEAD};
 use super::stream::RecordStream;
@@ -12,31 +12,31 @@ use crate::CodecLimits;
 /// The fields of a record that a broker checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecordInfo {
-    /// Its position in the batch, from 0.
+    /// The record's index in the batch, from 0.
     pub index: i32,
-    /// The base offset plus its offset delta.
+    /// The base offset plus the record's offset delta.
     pub offset: i64,
-    /// In ms since 1970; -1 if it has none.
+    /// The timestamp in ms since 1970, or -1 if the record has none.
     pub timestamp: i64,
     /// Whether the key is not null.
     pub has_key: bool,
-    /// Its size without compression, in bytes.
+    /// The record's uncompressed size in bytes.
     pub bytes: usize,
 }
 
-/// What reading all records of a batch found.
+/// The result of reading all records of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecordSummary {
-    /// What the header's max timestamp should be, in ms: at least -1.
+    /// The correct value for the header's max timestamp, in ms. It is at least -1.
     pub max_timestamp: i64,
     /// Whether the offset deltas are 0, 1, 2 and so on.
     pub has_sequential_offsets: bool,
-    /// Bytes of all records when they are not compressed.
+    /// The total uncompressed size of the records in bytes.
     pub decompressed_bytes: usize,
 }
 
-/// Checks a produced batch without its records: exactly one in `buffer`, magic 2, CRC, codec, count
-/// and sequence. As in Kafka, an incomplete batch may follow, which the caller drops.
+/// Validates a produced batch without parsing its records. Checks that `buffer` holds exactly one batch, and checks its
+/// magic (2), CRC, codec, count and sequence. As in Kafka, an incomplete batch may follow, which the caller drops.
 pub fn validate(buffer: &[u8]) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::parse(buffer)?;
     let size = header.size();
@@ -80,7 +80,7 @@ pub fn validate(buffer: &[u8]) -> Result<BatchHeader, BatchError> {
     Ok(header)
 }
 
-/// Whether `bytes` end before the length field of a batch does, or before the length that it gives.
+/// Whether `bytes` is too short for a batch's length field, or for the length that the field declares.
 fn is_incomplete_batch(bytes: &[u8]) -> bool {
     let length = bytes.get(LENGTH_AT..).and_then(<[u8]>::first_chunk);
     length.is_none_or(|length| {
@@ -122,7 +122,7 @@ pub(super) fn summarize(
     })
 }
 
-/// The first record of a batch for which `is_wanted` holds. Later records are not decompressed.
+/// Returns the first record of a batch for which `is_wanted` returns true. Later records are not decompressed.
 pub fn find_record(
     batch: &[u8],
     limits: CodecLimits,

@@ -1,15 +1,15 @@
-//! What decompression and compression need, and what the caller grants them.
+//! The estimated resource needs of decompression and compression, and the limits that the caller sets for them.
 //!
 //! Keeps I14. A demand is estimated from headers that a client wrote, so nothing relies on it: the
 //! codecs enforce the limits themselves.
 
-/// The most that one operation on a batch may use. Beyond it the operation fails with
+/// The resource limits for one operation on a batch. An operation that exceeds them fails with
 /// [`crate::BatchError::OverBudget`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CodecLimits {
-    /// Bytes of resident memory.
+    /// The maximum resident memory in bytes.
     pub memory: usize,
-    /// Bytes of records after decompression, which bounds the time.
+    /// The maximum decompressed size of the records in bytes, which also bounds the CPU time.
     pub decompressed_bytes: usize,
 }
 
@@ -21,14 +21,15 @@ impl CodecLimits {
     };
 }
 
-/// What one operation on a batch is expected to use.
+/// The estimated memory and work of one operation on a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CodecDemand {
-    /// Bytes of memory that it takes whatever the size of the records.
+    /// Bytes of memory that the operation needs regardless of the size of the records.
     pub fixed_memory: usize,
     /// Bytes of memory that become resident only as the records fill them.
     pub window_memory: usize,
-    /// A lower bound of its time, as the decompressed bytes that would take as long.
+    /// A lower bound on the operation's CPU time, expressed as the number of bytes that could be decompressed in that
+    /// time.
     pub work_bytes: usize,
 }
 

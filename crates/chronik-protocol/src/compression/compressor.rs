@@ -1,6 +1,6 @@
-//! Streaming compression: records in, in pieces of any size; compressed bytes out.
+//! Streaming compression, which accepts the records in pieces of any size.
 //!
-//! Keeps I14: [`Compressor::state_memory`] bounds what a codec takes beside its output, at any level.
+//! Keeps I14: at any level, [`Compressor::state_memory`] bounds the memory that a codec uses in addition to its output.
 
 use std::io::Write;
 
@@ -10,10 +10,10 @@ use zstd::zstd_safe::CParameter;
 
 use super::{Codec, Compression, Failure, XERIAL_MAGIC};
 
-/// Input is gathered to this size, which is also the block size of xerial's snappy framing.
+/// Input is buffered up to this size, which is also the block size of xerial's snappy framing.
 const BLOCK_BYTES: usize = 32 << 10;
-/// From this level on zstd's own window and tables are larger than the two below: at level 22 they
-/// take 768 MiB for a large input.
+/// From this level on, zstd's default window and tables exceed `ZSTD_WINDOW_LOG` and `ZSTD_TABLE_LOG`, so they are
+/// capped. At level 22 the defaults take 768 MiB for a large input.
 const ZSTD_CAPPED_LEVEL: i32 = 9;
 const ZSTD_WINDOW_LOG: u32 = 21;
 const ZSTD_TABLE_LOG: u32 = 20;
@@ -21,7 +21,7 @@ const ZSTD_TABLE_LOG: u32 = 20;
 /// Compresses one batch's records in pieces.
 pub(crate) struct Compressor {
     encoder: Encoder,
-    /// Input that the encoder has not seen yet; less than `BLOCK_BYTES`.
+    /// Input that has not been passed to the encoder yet; less than `BLOCK_BYTES`.
     pending: Vec<u8>,
 }
 
@@ -34,7 +34,7 @@ enum Encoder {
 }
 
 impl Compressor {
-    /// Bytes of memory, without the output, for an input of `input_bytes`.
+    /// The memory in bytes that compressing `input_bytes` bytes needs, excluding the output.
     pub(crate) fn state_memory(how: Compression, input_bytes: usize) -> usize {
         let codec = match how.codec {
             Codec::None => 0,
@@ -42,7 +42,7 @@ impl Compressor {
             Codec::Snappy => 128 << 10,
             Codec::Lz4 => 256 << 10,
             Codec::Zstd => {
-                // zstd fits its window and tables to an input whose size it knows.
+                // zstd scales its window and tables down to the input size if it knows that size.
                 let window = input_bytes.clamp(1 << 10, 1 << ZSTD_WINDOW_LOG);
                 let window = window.next_power_of_two();
                 let tables_max = match how.level.unwrap_or(0) {
@@ -56,7 +56,8 @@ impl Compressor {
         codec + BLOCK_BYTES
     }
 
-    /// Appends to `output`. For zstd, `input_bytes` must be exactly what will be written.
+    /// Creates a compressor that appends to `output`. For zstd, `input_bytes` must be the exact number of bytes that
+    /// will be written.
     pub(crate) fn new(
         how: Compression,
         input_bytes: usize,
@@ -78,7 +79,7 @@ impl Compressor {
                 Encoder::Snappy(Box::new(snap::raw::Encoder::new()), output)
             }
             Codec::Lz4 => {
-                // Kafka's reader knows neither linked blocks nor the legacy frame.
+                // Kafka's reader supports neither linked blocks nor the legacy frame.
                 let info = FrameInfo::new()
                     .block_mode(BlockMode::Independent)
                     .block_size(BlockSize::Max64KB);

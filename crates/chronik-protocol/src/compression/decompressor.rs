@@ -1,4 +1,4 @@
-//! Streaming decompression: compressed records in, one chunk at a time out.
+//! Streaming decompression, which returns the records one chunk at a time.
 //!
 //! Keeps I14: the limits are checked before a buffer grows, and after every chunk. Bytes after the
 //! compressed stream are ignored where Kafka ignores them (gzip, lz4).
@@ -11,11 +11,11 @@ use zstd::zstd_safe::{self, DCtx, InBuffer, OutBuffer};
 use super::lz4::Lz4Frame;
 use super::{Codec, CodecDemand, CodecLimits, Failure, XERIAL_MAGIC};
 
-/// Output per call of a codec that has no blocks of its own size. Stays in the CPU cache.
+/// The output size per call for codecs without a block size of their own. A chunk of this size stays in the CPU cache.
 const CHUNK_BYTES: usize = 32 << 10;
-/// The inflate state with its window, and the header's optional fields.
+/// The memory for the inflate state, its window and the optional fields of the gzip header.
 const GZIP_STATE_BYTES: usize = 256 << 10;
-/// A zstd context with its input block and the two blocks beside its window.
+/// The memory for a zstd context, its input block and the two blocks that it needs in addition to its window.
 const ZSTD_STATE_BYTES: usize = 576 << 10;
 /// The largest window that zstd accepts by default, here as in Kafka.
 const ZSTD_WINDOW_MAX: usize = 128 << 20;
@@ -27,9 +27,9 @@ const SNAPPY_RATIO_MAX: usize = 22;
 pub(crate) struct Decompressor<'a> {
     stream: Stream<'a>,
     limits: CodecLimits,
-    /// Bytes of all chunks so far.
+    /// The total size of all chunks so far, in bytes.
     produced: usize,
-    /// Bytes of the largest chunk so far.
+    /// The size of the largest chunk so far, in bytes.
     chunk_max: usize,
 }
 
@@ -46,7 +46,7 @@ enum Stream<'a> {
 }
 
 impl<'a> Decompressor<'a> {
-    /// What decompressing `input` is expected to use.
+    /// Estimates the memory and work needed to decompress `input`.
     pub(crate) fn demand(codec: Codec, input: &[u8]) -> CodecDemand {
         let (fixed_memory, window_memory) = match codec {
             Codec::None => return CodecDemand::default(),
@@ -66,7 +66,7 @@ impl<'a> Decompressor<'a> {
         }
     }
 
-    /// With [`Codec::None`] it yields nothing: the caller reads the input itself.
+    /// Creates a decompressor. With [`Codec::None`] it yields nothing, because the caller reads the input directly.
     pub(crate) fn new(codec: Codec, input: &'a [u8], limits: CodecLimits) -> Result<Self, Failure> {
         let stream = match codec {
             Codec::None => Stream::Ended,
@@ -92,8 +92,8 @@ impl<'a> Decompressor<'a> {
         let state = match &self.stream {
             Stream::Ended | Stream::Snappy(_) | Stream::Lz4(_) => 0,
             Stream::Gzip(_) => GZIP_STATE_BYTES,
-            // zstd allocates the window that a frame declares, 128 MiB at level 22, but touches
-            // only as much of it as it has produced.
+            // zstd allocates the window that a frame declares (128 MiB at level 22), but touches only as many bytes of
+            // the window as it has decompressed.
             Stream::Zstd { context, .. } => {
                 let touched = ZSTD_STATE_BYTES.saturating_add(self.produced);
                 context.sizeof().min(touched)
@@ -102,7 +102,7 @@ impl<'a> Decompressor<'a> {
         state + self.chunk_max
     }
 
-    /// Replaces the contents of `chunk` with the next bytes. It is left empty at the end.
+    /// Replaces the contents of `chunk` with the next bytes. At the end of the stream, `chunk` is left empty.
     pub(crate) fn next_chunk(&mut self, chunk: &mut Vec<u8>) -> Result<(), Failure> {
         chunk.clear();
         while chunk.is_empty() && !matches!(self.stream, Stream::Ended) {
@@ -118,7 +118,7 @@ impl<'a> Decompressor<'a> {
         Ok(())
     }
 
-    /// Decompresses into the empty `chunk`, possibly nothing. False at the end of the stream.
+    /// Decompresses into the empty `chunk`, which may remain empty. Returns `false` at the end of the stream.
     fn step(&mut self, chunk: &mut Vec<u8>) -> Result<bool, Failure> {
         let left = self.limits.decompressed_bytes.saturating_sub(self.produced);
         let block_max = left.min(self.limits.memory);
@@ -171,7 +171,7 @@ impl<'a> Decompressor<'a> {
     }
 }
 
-/// The window of the first frame, or its content size if that is smaller (RFC 8878, 3.1.1.1).
+/// Returns the window size of the first frame, or its content size if that is smaller (RFC 8878, 3.1.1.1).
 fn zstd_window(input: &[u8]) -> usize {
     const SINGLE_SEGMENT: u8 = 1 << 5;
     let declared = match input {
@@ -189,7 +189,7 @@ fn zstd_window(input: &[u8]) -> usize {
 /// The blocks of xerial's framing, or the one bare block that librdkafka and sarama send.
 enum SnappyBlocks<'a> {
     Bare(Option<&'a [u8]>),
-    /// `None` if the stream is truncated.
+    /// The remaining blocks, or `None` if the stream is truncated.
     Framed(Option<&'a [u8]>),
 }
 

@@ -22,10 +22,11 @@ const INDEPENDENT_BLOCKS: u8 = 1 << 5;
 const BLOCK_CHECKSUMS: u8 = 1 << 4;
 const CONTENT_SIZE: u8 = 1 << 3;
 const CONTENT_CHECKSUM: u8 = 1 << 2;
-/// A reserved bit, and the dictionary id.
+/// The reserved bit and the dictionary id flag.
 const UNSUPPORTED_FLAGS: u8 = 0b11;
 const NOT_COMPRESSED: u32 = 1 << 31;
-/// A block does not declare its decompressed size, so its buffer is a multiple of its length.
+/// A block does not declare its decompressed size, so the output buffer starts at this multiple of the block's length
+/// and grows by the same factor.
 const GROWTH: usize = 8;
 
 /// A reader of one LZ4 frame.
@@ -75,7 +76,7 @@ impl<'a> Lz4Frame<'a> {
         self.block_max
     }
 
-    /// Decompresses a block of at most `limit` bytes into the empty `out`. False at the end mark.
+    /// Decompresses a block of at most `limit` bytes into the empty `out`. Returns `false` at the end mark.
     pub(super) fn next_block(&mut self, out: &mut Vec<u8>, limit: usize) -> Result<bool, Failure> {
         let word = take_u32(&mut self.rest)?;
         let length = (word & !NOT_COMPRESSED) as usize;

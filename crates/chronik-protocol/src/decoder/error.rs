@@ -1,15 +1,15 @@
-//! Why bytes are not a message: each failure with its facts, nothing borrowed from the input.
+//! The errors of decoding a message. Each error carries its details and borrows nothing from the input.
 
 use std::fmt;
 
-/// Why bytes are not a message. `offset` counts from the start of the decoder's frame.
+/// The reason why a message cannot be decoded. `offset` counts from the start of the decoder's frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DecodeError {
-    /// More bytes are claimed or required than are left.
+    /// The value needs, or declares, more bytes than remain.
     Truncated {
-        /// What was being read.
+        /// The kind of value that was being read.
         what: &'static str,
-        /// Where.
+        /// The position in the frame.
         offset: usize,
         /// Bytes required.
         needed: usize,
@@ -18,78 +18,78 @@ pub enum DecodeError {
     },
     /// A length below -1, or one that only fits an unsigned integer.
     InvalidLength {
-        /// What was being read.
+        /// The kind of value that was being read.
         what: &'static str,
-        /// Where.
+        /// The position in the frame.
         offset: usize,
-        /// The length as claimed.
+        /// The declared length.
         length: i64,
     },
-    /// Null where the schema has none.
+    /// A field that is not nullable is null.
     UnexpectedNull {
-        /// What was being read.
+        /// The kind of value that was being read.
         what: &'static str,
-        /// Where.
+        /// The position in the frame.
         offset: usize,
     },
     /// A string that is not UTF-8.
     InvalidUtf8 {
-        /// Where.
+        /// The position in the frame.
         offset: usize,
     },
     /// A variable-length integer that does not fit 32 bits.
     VarintOverflow {
-        /// Where.
+        /// The position in the frame.
         offset: usize,
     },
     /// More array elements than [`crate::Limits::elements_max`].
     TooManyElements {
-        /// Where.
+        /// The position in the frame.
         offset: usize,
-        /// The request's total if this array were read.
+        /// The request's total number of elements, including this array.
         count: usize,
         /// The limit.
         max: usize,
     },
     /// More tagged fields than [`crate::Limits::tagged_max`].
     TooManyTags {
-        /// Where.
+        /// The position in the frame.
         offset: usize,
-        /// The request's total if these were read.
+        /// The request's total number of tagged fields, including these fields.
         count: usize,
         /// The limit.
         max: usize,
     },
     /// Arrays larger than [`crate::Limits::memory_max`].
     MemoryExceeded {
-        /// Where.
+        /// The position in the frame.
         offset: usize,
-        /// Bytes in memory if this array were read, the earlier ones included.
+        /// The total memory in bytes for this array and all earlier arrays.
         needed: usize,
         /// The limit.
         max: usize,
     },
-    /// A known tagged field that does not fill its stated size.
+    /// A known tagged field is shorter than its declared size.
     TagSize {
         /// The tag.
         tag: u32,
-        /// Where its data ended.
+        /// The position where the field's data ended.
         offset: usize,
-        /// Bytes of its size that are left over.
+        /// The number of bytes of the declared size that were not used.
         left: usize,
     },
     /// The schema has no such version of the message.
     UnsupportedVersion {
-        /// The message.
+        /// The name of the message.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// Bytes after the message, where the caller refuses them.
+    /// Bytes follow the message, and the caller does not accept trailing bytes.
     TrailingBytes {
-        /// Where the message ended.
+        /// The position where the message ended.
         offset: usize,
-        /// Bytes after it.
+        /// The number of bytes after the message.
         left: usize,
     },
 }

@@ -1,4 +1,4 @@
-//! What single reads do at the edges; golden and hostile vectors are in `tests/it`.
+//! Tests edge cases of individual reads. The golden and hostile test vectors are in `tests/it`.
 
 use bytes::Bytes;
 

@@ -1,42 +1,42 @@
-//! Why a message cannot be written in a version.
+//! The errors of encoding a message in a given version.
 
 use std::fmt;
 
-/// Why a message cannot be written. Always a mistake of the caller, never of a peer.
+/// The reason why a message cannot be encoded. It is always a bug in the caller, never the fault of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EncodeError {
     /// The schema has no such version of the message.
     UnsupportedVersion {
-        /// The message.
+        /// The name of the message.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A field says something that the version cannot say.
+    /// A field is set, but does not exist in this version.
     NotInVersion {
-        /// The message.
+        /// The name of the message.
         message: &'static str,
         /// The field, by its name in the schema.
         field: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A field is null in a version where it may not be.
+    /// A field is null, but is not nullable in this version.
     NullInVersion {
-        /// The message.
+        /// The name of the message.
         message: &'static str,
         /// The field, by its name in the schema.
         field: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A string above 32767 bytes, or anything else above 2^31 - 1.
+    /// A string is longer than 32767 bytes, or another length exceeds 2^31 - 1.
     TooLong {
-        /// The message.
+        /// The name of the message.
         message: &'static str,
-        /// What it was.
+        /// The kind of value that is too long.
         what: &'static str,
-        /// Its length.
+        /// The length of the value.
         length: usize,
     },
 }

@@ -1,4 +1,4 @@
-//! What a version cannot say, and how a rope and tagged fields come out.
+//! Tests the errors for values that a version cannot represent, and the encoding of shared chunks and tagged fields.
 
 use bytes::Bytes;
 

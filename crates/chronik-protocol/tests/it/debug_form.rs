@@ -1,11 +1,11 @@
-//! Compares a message with JSON by its `{:?}` form: the names of the fields come from the
-//! generated structs, not from the wire, so two fields that change places are seen.
+//! Compares a message with JSON through its `{:?}` output. The field names come from the generated structs, not from
+//! the wire, so the comparison detects two swapped fields.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-/// What `{:?}` shows.
+/// A value parsed from `{:?}` output.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Form {
     Struct(Vec<(String, Form)>),
@@ -119,9 +119,8 @@ impl Parser<'_> {
     }
 }
 
-/// Whether the message says what the JSON says. What the JSON does not name is not in that
-/// version, or a tagged field that was not written: it must be as in `default`, where that is
-/// known.
+/// Checks that the message matches the JSON. A field that the JSON omits is either not in that version or a tagged
+/// field that was not written, so it must equal its value in `default`, if that value is known.
 pub(crate) fn compare(form: &Form, json: &Value, default: &Form) -> Result<(), String> {
     let differ = || Err(format!("{form:?} is not {json}"));
     match (form, json) {
@@ -167,7 +166,7 @@ pub(crate) fn compare(form: &Form, json: &Value, default: &Form) -> Result<(), S
     }
 }
 
-/// Elements of arrays have no default to look at.
+/// The placeholder for an unknown default. Array elements have no default to compare with.
 static UNKNOWN: Form = Form::Word(String::new());
 
 fn default_of<'a>(default: &'a Form, name: &str) -> &'a Form {

@@ -1,4 +1,4 @@
-//! Random bytes and changed messages: nothing panics, and nothing costs more than its limits.
+//! Fuzz tests with random bytes and mutated messages. No input may cause a panic or exceed the limits.
 
 use bytes::Bytes;
 use chronik_protocol::{
@@ -74,7 +74,7 @@ fn a_changed_byte_in_a_real_request_panics_no_decoder() {
     }
 }
 
-/// A seeded xorshift64*: the same changes in every run.
+/// A seeded xorshift64* generator, so that every run makes the same mutations.
 struct Random(u64);
 
 impl Random {
@@ -86,7 +86,8 @@ impl Random {
     }
 }
 
-/// One to four changes: a bit, a byte or four that look like a length, an end, another's tail.
+/// Applies one to four mutations. Each flips a bit, sets one or four bytes to an extreme length value, truncates the
+/// message, or replaces its tail with the tail of `other`.
 fn mutate(random: &mut Random, bytes: &[u8], other: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..=random.below(4) {
@@ -110,7 +111,7 @@ fn mutate(random: &mut Random, bytes: &[u8], other: &[u8]) -> Vec<u8> {
 
 #[test]
 fn mutated_messages_panic_no_decoder_and_cost_no_more_than_their_limits() {
-    // So little that the larger of the messages reach it.
+    // The limit is low enough for the larger messages to reach it.
     let limits = Limits {
         memory_max: 1 << 10,
         ..LIMITS
@@ -130,7 +131,8 @@ fn mutated_messages_panic_no_decoder_and_cost_no_more_than_their_limits() {
                 }
             }
         }
-        // Else every change would break at the first field, and nothing behind it be reached.
+        // Enough mutated messages must still decode. Otherwise the mutations might all fail at the first field, and
+        // never exercise the later fields.
         assert!(
             taken > all.len(),
             "{taken} of {} {kind} decode",
@@ -141,7 +143,7 @@ fn mutated_messages_panic_no_decoder_and_cost_no_more_than_their_limits() {
 
 #[test]
 fn mutated_batches_panic_no_reader_and_open_to_no_more_than_their_budget() {
-    // Too little for the batch as it is, and enough.
+    // The first budget is too small for the unmodified batch, and the second is large enough.
     const BUDGETS: [usize; 2] = [1 << 10, 3 << 10];
     let mut random = Random(0x6368_726f_6e69_6b22);
     let mut opened = 0;
@@ -178,7 +180,7 @@ fn mutated_batches_panic_no_reader_and_open_to_no_more_than_their_budget() {
                     .map_while(Result::ok)
                     .map(|record| record.value.map_or(0, |value| value.len()))
                     .sum();
-                // Uncompressed records are the batch's own bytes.
+                // Uncompressed records are slices of the batch, so the budget does not apply to them.
                 let max = budget.max(changed.len());
                 assert!(bytes <= max, "{codec:?}: {bytes} bytes of values");
             }

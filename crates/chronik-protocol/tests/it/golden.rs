@@ -1,4 +1,4 @@
-//! Bytes that Kafka wrote are read, mean what Kafka meant, and are written again the same.
+//! Checks that messages written by Kafka decode to the expected values and re-encode to the same bytes.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use serde_json::Value;
 use crate::debug_form;
 use crate::vectors::{codec, load, parts, unhex};
 
-/// What the unknown tagged fields of a vector take on the wire; the count before them stays a
-/// varint of one byte.
+/// The encoded size in bytes of a vector's unknown tagged fields. The tag count before them is a one-byte varint with
+/// or without these fields.
 fn unknown_bytes(vector: &Value) -> usize {
     let varint = |value: usize| (usize::BITS - (value | 1).leading_zeros()).div_ceil(7) as usize;
     let unknown = vector["unknown"].as_array().map_or(&[][..], Vec::as_slice);

@@ -1,5 +1,5 @@
-//! Broken requests: what Kafka refuses is refused, and where Kafka is lenient a table says what
-//! we do. Nothing here may cost memory.
+//! Tests with malformed requests. The decoder must reject every request that Kafka rejects, and a table records its
+//! behaviour where Kafka is lenient. No request may cause a large allocation.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,7 +9,7 @@ use expect_test::expect;
 
 use crate::vectors::{codec, load, parts};
 
-/// `truncated-at-17` and `trailing-16-bytes` without the numbers that make them many.
+/// Groups labels such as `truncated-at-17` and `trailing-16-bytes` by their first word.
 fn class(label: &str) -> &str {
     ["truncated", "trailing"]
         .into_iter()
@@ -71,8 +71,8 @@ fn what_kafka_refuses_is_refused_and_what_it_accepts_is_in_the_table() {
     .assert_eq(&table);
 }
 
-/// A refused vector must not have been allocated for either: with no memory to give at all, the
-/// same error comes out, or that of the limit.
+/// A rejected vector must not cause a large allocation either, so decoding with a tight memory limit must give the same
+/// result as with the default limit.
 #[test]
 fn a_lie_about_a_count_is_found_before_memory_is_charged() {
     for vector in load("hostile") {

@@ -1,4 +1,5 @@
-//! True counts of tiny elements, up to the limits: legal bytes that are meant to cost memory.
+//! Tests the limits with correct, very large counts of tiny elements. Such requests are valid, but designed to use much
+//! memory.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_protocol::generated::{DeleteTopicsRequest, FetchRequest, MetadataRequest};
@@ -59,8 +60,8 @@ fn a_true_count_whose_elements_do_not_fit_the_memory_is_refused_before_it_is_all
 
 #[test]
 fn the_limits_hold_for_all_arrays_of_a_request_together() {
-    // Fetch v4: replica, wait, min, max, isolation, then topics with an empty name and no
-    // partitions; one topic with many partitions at the end.
+    // A Fetch v4 request: replica id, max wait, min bytes, max bytes and isolation level, followed by topics with an
+    // empty name and no partitions. The last topic has many partitions.
     let topics = 10_000;
     let mut frame = BytesMut::new();
     frame.put_bytes(0, 17);

@@ -1,9 +1,9 @@
-//! Reads the vectors, and finds a message's codec by its name.
+//! Loads the test vectors, and finds a message's codec by its name.
 //!
-//! `requests`, `responses` and `records` hold every message in every stable version: `json` is
-//! what Kafka was told to write, `hex` what it wrote, `unknown` the tagged fields it was made to
-//! add. `hostile` holds broken requests and what Kafka's reader did with them.
-//! `tests/Vectors.java` updates the first three to a new Kafka release.
+//! `requests`, `responses` and `records` hold every message in every stable version. `json` is the input to Kafka's
+//! encoder, `hex` is its output, and `unknown` lists the unknown tagged fields that were added. `hostile` holds
+//! malformed requests and how Kafka's decoder handled them. `tests/Vectors.java` updates the first three files to a new
+//! Kafka release.
 
 use std::io::{BufRead, BufReader};
 
@@ -24,7 +24,7 @@ pub(crate) fn load(name: &str) -> Vec<Value> {
         .collect()
 }
 
-/// `message`, `version` and the bytes of a vector.
+/// Returns the message name, the version and the bytes of a vector.
 pub(crate) fn parts(vector: &Value) -> (&str, i16, Bytes) {
     let version = vector["version"].as_i64().unwrap().try_into().unwrap();
     (
@@ -43,13 +43,13 @@ pub(crate) fn unhex(hex: &Value) -> Bytes {
         .collect()
 }
 
-/// What decoding gave.
+/// The results of decoding a vector.
 pub(crate) struct Decoded {
     /// The message in its `{:?}` form.
     pub(crate) debug: String,
     /// The default message in its `{:?}` form.
     pub(crate) default: String,
-    /// Written again in the same version.
+    /// The message, re-encoded in the same version.
     pub(crate) encoded: Bytes,
     /// The default message written in the same version.
     pub(crate) default_encoded: Result<Bytes, EncodeError>,
@@ -76,7 +76,7 @@ fn decode<M: Message>(bytes: Bytes, version: i16, limits: Limits) -> Result<Deco
     let mut d = Decoder::new(encoded.clone(), limits);
     let again = M::decode(&mut d, version).expect("what was encoded decodes");
     let debug = format!("{message:?}");
-    // By their text, since a NaN is not equal to itself.
+    // The messages are compared by their debug text, because a NaN is not equal to itself.
     assert_eq!(format!("{again:?}"), debug, "{} v{version}", M::NAME);
     d.finish(Trailing::Refuse).expect("nothing is left over");
     let default = format!("{:?}", M::default());

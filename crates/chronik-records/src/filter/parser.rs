@@ -1,4 +1,4 @@
-//! The syntax of filters. Keywords are in any case.
+//! The parser for filter expressions. Keywords are case-insensitive.
 //!
 //! ```text
 //! any       = all { ("or" | "||") all }
@@ -19,7 +19,7 @@ use crate::syntax::{Cursor, SyntaxError};
 use crate::time::parse_time;
 use crate::{Search, SearchIn};
 
-/// At most the bits of the masks in `Filter`.
+/// Must not exceed the number of bits in the masks of `Filter`.
 const CONDITIONS_MAX: usize = 32;
 const LITERALS_MAX: usize = 256;
 const DEPTH_MAX: usize = 32;

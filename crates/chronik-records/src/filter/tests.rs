@@ -1,4 +1,4 @@
-//! What filters match, and how their mistakes are reported.
+//! Tests which records a filter matches, and how syntax errors are reported.
 
 use chronik_protocol::RecordHeader;
 

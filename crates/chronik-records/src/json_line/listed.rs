@@ -1,4 +1,4 @@
-//! Reads a record as the console's API lists it. The console of release 0.1.0 exported this form.
+//! Parses a record in the format that the console's API returns. The console of release 0.1.0 exported this format.
 
 use bytes::Bytes;
 use chronik_protocol::RecordHeader;
@@ -33,7 +33,7 @@ struct Part {
 
 const CUT: &str = "the record is not whole; export it in the console, or scan with `full`";
 
-/// `None` if the line has another form.
+/// Parses one line. Returns `None` if the line is not in this format.
 pub(super) fn read(line: &[u8]) -> Option<Result<Given, String>> {
     serde_json::from_slice(line).ok().map(Listed::into_given)
 }

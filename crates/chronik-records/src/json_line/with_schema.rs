@@ -1,4 +1,4 @@
-//! The members of a line for a key or value that has a schema, or is to get one.
+//! The JSON members for a key or value that was decoded with a schema, or that must be encoded with one.
 
 use bytes::Bytes;
 use chronik_protocol::RecordHeader;
@@ -12,24 +12,25 @@ use crate::Decoding;
 /// Turns JSON into the bytes of a key or value.
 pub type Encode<'a> = dyn Fn(&str) -> Result<Vec<u8>, String> + Send + Sync + 'a;
 
-/// The parts that are encoded with a schema.
+/// The schema encoders for the key and the value.
 #[derive(Clone, Copy, Default)]
 pub struct Encoders<'a> {
-    /// Of the key.
+    /// The encoder for the key, if the key is encoded with a schema.
     pub key: Option<&'a Encode<'a>>,
-    /// Of the value.
+    /// The encoder for the value, if the value is encoded with a schema.
     pub value: Option<&'a Encode<'a>>,
 }
 
 impl Encoders<'_> {
-    /// Whether the header has the former schema id of a part. A consumer would prefer it to the new one.
+    /// Whether the header holds the old schema id of a key or value that is re-encoded. Such a header must be dropped,
+    /// because a consumer would prefer it to the new schema id.
     pub(super) fn replaces(&self, header: &RecordHeader) -> bool {
         (self.key.is_some() && header.key == "__key_schema_id")
             || (self.value.is_some() && header.key == "__value_schema_id")
     }
 }
 
-/// What a line has for its key or for its value.
+/// The members of a line that describe either its key or its value.
 pub(super) struct Part<'a> {
     pub(super) name: &'static str,
     pub(super) json: Option<&'a RawValue>,
@@ -54,7 +55,8 @@ impl Part<'_> {
         let encoded = match (self.decoded, self.error, self.json.zip(text)) {
             (Some(decoded), ..) => encode(decoded.get()),
             (None, Some(error), _) => Err(format!("it was not decoded: {error}")),
-            // The text of a record from a JSON topic is in a string.
+            // A record consumed from a JSON topic has its document inside a JSON string, so the string's content is
+            // tried as well.
             (None, None, Some((json, Text(text)))) => encode(json.get()).or_else(|error| {
                 let has_document = text != json.get() && text.trim_start().starts_with(['{', '[']);
                 if has_document {
@@ -75,7 +77,7 @@ impl Part<'_> {
     }
 }
 
-/// Keeps a `null`, which a schema can encode, apart from a missing member.
+/// Deserializes `null` as `Some`, so that it differs from a missing member. A schema can encode `null`.
 pub(super) fn present<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<&'de RawValue>, D::Error> {

@@ -1,4 +1,4 @@
-//! What can be wrong with a history, each kind with the facts that show it.
+//! The kinds of anomaly in a history, each with its evidence.
 //!
 //! `entry` numbers count the history's entries from 0: line `entry + 1` of its JSON lines form.
 
@@ -6,7 +6,7 @@ use super::TransactionAnomaly;
 use crate::history::{Process, TopicPartition, Value};
 use std::fmt;
 
-/// One value seen at one place, and the entry that says so.
+/// A value that was observed at a partition and offset, and the history entry that observed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sighting {
     pub entry: usize,
@@ -15,49 +15,49 @@ pub struct Sighting {
     pub value: Value,
 }
 
-/// A promise that the log broke.
+/// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Anomaly {
-    /// An acknowledged value that nobody read, though a poll went past its offset.
+    /// An acknowledged value was never read, although a poll went past its offset.
     Lost {
         sent: Sighting,
         /// The poll that covered the offset.
         passed_by: usize,
     },
-    /// An acknowledged value that nobody read, though the run read every partition to its end.
+    /// An acknowledged value was never read, although the run read every partition to its end.
     Unseen {
         entry: usize,
         at: TopicPartition,
         value: Value,
         offset: Option<u64>,
     },
-    /// One value at two places.
+    /// One value was observed at two different offsets or partitions.
     Duplicated { first: Sighting, second: Sighting },
-    /// One place with two values.
+    /// Two different values were observed at one offset.
     ChangedContent { first: Sighting, second: Sighting },
-    /// Two acknowledged sends of one process landed in the other order.
+    /// Two acknowledged sends of one process were stored in reverse order.
     Reordered {
         process: Process,
         first: Sighting,
         second: Sighting,
     },
-    /// A poll returned an offset below the one that had to come next.
+    /// A poll returned an offset below the next expected offset.
     PollWentBack {
         process: Process,
         expected_at_least: u64,
         read: Sighting,
     },
-    /// A poll went past a record that others saw there.
+    /// A poll skipped a record that another poll returned.
     PollSkipped {
         process: Process,
         poll: usize,
         skipped: Sighting,
     },
-    /// A poll returned a value whose send failed for certain.
+    /// A poll returned a value whose send definitely failed.
     FailedRead { sent: usize, read: Sighting },
-    /// A poll returned a value that nobody sent.
+    /// A poll returned a value that was never sent.
     NeverSent { read: Sighting },
-    /// The latest offset was lower than a query that ended before had answered.
+    /// A query returned a lower latest offset than an earlier query that had already completed.
     LogEndWentBack {
         at: TopicPartition,
         earlier: usize,
@@ -71,26 +71,26 @@ pub enum Anomaly {
         log_end: u64,
         known: Sighting,
     },
-    /// A group's committed offset lay below what was known to be committed, without a reset.
+    /// A fetch of a group's committed offset returned less than was known to be committed, without a reset.
     CommitWentBack {
         group: String,
         at: TopicPartition,
-        /// The commit, or the earlier answer, that says so.
+        /// The entry of the commit, or of the earlier fetch, that established the known offset.
         known: usize,
-        /// The least that could be there.
+        /// The lowest offset that the fetch was allowed to return.
         known_offset: u64,
         query: usize,
-        /// None: nothing was committed any more.
+        /// The offset that the fetch returned; `None` if it found no committed offset.
         found: Option<u64>,
     },
-    /// A group's committed offset was one that nobody committed, or only commits that failed.
+    /// A fetch returned a committed offset that no client committed, or whose commits all failed.
     NeverCommitted {
         group: String,
         at: TopicPartition,
         query: usize,
         found: u64,
     },
-    /// A commit was acknowledged in a generation after a member knew a later one.
+    /// A commit for an old generation was acknowledged, although a member already knew a later generation.
     StaleCommit {
         group: String,
         commit: usize,
@@ -98,7 +98,7 @@ pub enum Anomaly {
         later: usize,
         later_generation: u32,
     },
-    /// Two members owned a partition in one generation, or at one time in the consumer protocol.
+    /// Two members owned a partition in the same generation or, in the consumer protocol, at the same time.
     DoubleOwner {
         group: String,
         at: TopicPartition,
@@ -106,7 +106,7 @@ pub enum Anomaly {
         first: usize,
         second: usize,
     },
-    /// A member asked for its partitions after another knew a later generation, and got an older.
+    /// A member joined after another member already knew some generation, and received an older generation.
     GenerationWentBack {
         group: String,
         earlier: usize,
@@ -114,7 +114,7 @@ pub enum Anomaly {
         later: usize,
         later_generation: u32,
     },
-    /// In all the time in which nothing disturbed a live group, no generation owned everything.
+    /// During a period in which a live group was undisturbed, no generation had an owner for every partition.
     StalledGroup { group: String, entry: usize },
     /// A share group acquired a record after the broker had confirmed its acceptance.
     Redelivered {
@@ -129,7 +129,7 @@ pub enum Anomaly {
 }
 
 impl Anomaly {
-    /// The entry at which the anomaly shows; for a record that was never read, its send.
+    /// The entry at which the anomaly appears. For a record that was never read, this is the entry of its send.
     pub fn entry(&self) -> usize {
         match self {
             Self::Lost { sent: seen, .. }
@@ -188,7 +188,7 @@ impl Anomaly {
         entries
     }
 
-    /// The rule's name, as reports count it.
+    /// The anomaly's name, by which reports count anomalies.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Lost { .. } => "lost write",

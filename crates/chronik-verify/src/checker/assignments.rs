@@ -1,14 +1,14 @@
 //! The rule of the consumer protocol (KIP-848): a partition has one owner at a time (I10).
 //!
-//! A member may have been fenced without knowing it, so only an acknowledged commit proves that it
-//! still owned a partition. Heartbeats do not: a deposed coordinator may answer them.
+//! A member may have been fenced without knowing it, so only an acknowledged commit proves that it still owned a
+//! partition. A heartbeat proves nothing, because a deposed coordinator may respond to it.
 
 use std::collections::BTreeMap;
 
 use super::Anomaly;
 use crate::history::{Entry, Operation, Outcome, Process, TopicPartition};
 
-/// A time in which one member certainly owned a partition.
+/// A period in which one member certainly owned a partition.
 struct Period {
     entry: usize,
     member_epoch: u32,
@@ -17,7 +17,7 @@ struct Period {
 }
 
 pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
-    // In the order of the history, which is that of `from_ns`.
+    // The periods of each partition are in the history's order, which is also the order of `from_ns`.
     let mut periods: BTreeMap<(&str, &TopicPartition), Vec<Period>> = BTreeMap::new();
     let mut open: BTreeMap<(&str, &TopicPartition, Process), usize> = BTreeMap::new();
     for (index, entry) in entries.iter().enumerate() {
@@ -67,7 +67,8 @@ pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
 mod tests {
     use super::*;
 
-    /// A step is an assignment to a member, or its commit with an outcome.
+    /// Returns the evidence of each anomaly. A step is a member with either `None` for an assignment, or the outcome of
+    /// a commit.
     fn anomalies(steps: &[(u32, Option<Outcome>)]) -> Vec<Vec<usize>> {
         let entry = |(step, (process, commit)): (u64, &(u32, Option<Outcome>))| {
             let (group, topic) = ("g".to_owned(), "t".to_owned());

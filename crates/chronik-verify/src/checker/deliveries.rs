@@ -1,7 +1,7 @@
 //! The rule of share groups (KIP-932): an accepted record is never delivered again.
 //!
-//! A fetch that began before the acceptance was confirmed may have acquired the record earlier, under
-//! a lock that has since expired.
+//! A fetch that began before the acceptance was confirmed is exempt, because it may have acquired the record earlier,
+//! under a lock that has since expired.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
     use crate::history::Process;
 
-    /// The anomalies if group `g` accepts offset 7 by 20 ns, and a fetch of it ends afterwards.
+    /// Counts the anomalies if group `g` has accepted offset 7 by 20 ns, and a fetch of that offset ends afterwards.
     fn anomalies(outcome: Outcome, fetching_group: &str, fetched_ns: u64) -> usize {
         let topic = "t".to_owned();
         let (at, offsets) = (

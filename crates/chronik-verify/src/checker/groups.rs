@@ -1,14 +1,13 @@
 //! The rules of groups: committed offsets (I9), owners and generations, and stability (I10).
 //!
-//! A commit whose outcome is unknown may take effect at any later time, but not once a later
-//! generation is there: the coordinator refuses it then. Every fetched offset is compared with
-//! all commits of its group and partition.
+//! A commit with an unknown outcome may take effect at any later time until a later generation exists, because the
+//! coordinator rejects it from then on. Every fetched offset is compared with all commits of its group and partition.
 
 use super::Anomaly;
 use crate::history::{Entry, Operation, Outcome, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Every anomaly of groups, rule by rule.
+/// Appends every group anomaly to `found`, ordered by rule.
 pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
     let facts = Facts::gather(entries);
     for (place, told) in &facts.offsets {
@@ -41,7 +40,7 @@ pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
 
 type GroupPartition<'a> = (&'a str, &'a TopicPartition);
 
-/// From the first place of a group on.
+/// Returns the range of keys that starts at the group's first partition.
 fn places_of<'a>(group: &'a str) -> impl std::ops::RangeBounds<GroupPartition<'a>> {
     const FIRST: &TopicPartition = &TopicPartition {
         topic: String::new(),
@@ -50,7 +49,7 @@ fn places_of<'a>(group: &'a str) -> impl std::ops::RangeBounds<GroupPartition<'a
     (group, FIRST)..
 }
 
-/// One commit that did not fail, or one answer.
+/// An offset commit that did not fail, or a successful offset fetch.
 struct Told {
     entry: usize,
     invoked_ns: u64,
@@ -61,7 +60,7 @@ struct Told {
     reset: bool,
 }
 
-/// What was said about one partition of one group.
+/// The commits and fetches of one group for one partition.
 #[derive(Default)]
 struct Offsets {
     commits: Vec<Told>,
@@ -172,7 +171,7 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// What an answer says was committed, and nothing later than what was known before (I9).
+/// Checks that every fetched offset was committed, and is not below an offset that was known before the fetch (I9).
 fn check_committed_offsets(place: GroupPartition<'_>, told: &Offsets, found: &mut Vec<Anomaly>) {
     let (group, at) = place;
     let commits = told.commits.iter();
@@ -213,8 +212,8 @@ fn check_committed_offsets(place: GroupPartition<'_>, told: &Offsets, found: &mu
     }
 }
 
-/// The lowest offset that `answer` may return if `known` was committed before. Only the commits in
-/// `lowering`, resets and those with an unknown outcome, can lower it.
+/// The lowest offset that `fetch` may return if `known` was committed before. Only the commits in `lowering`, which are
+/// resets or have an unknown outcome, can lower that offset.
 fn least_since(lowering: &[&Told], known: &Told, answer: &Told) -> Option<u64> {
     let lowered = lowering.iter().filter(|commit| {
         let late_enough = !commit.certain || commit.returned_ns >= known.invoked_ns;
@@ -229,7 +228,7 @@ fn least_since(lowering: &[&Told], known: &Told, answer: &Told) -> Option<u64> {
 }
 
 impl Told {
-    /// Whether this commit may have taken effect after `known` although it says less.
+    /// Whether this commit may have taken effect after `known`, even with a lower offset.
     fn may_lower(&self, known: &Told) -> bool {
         let fenced = matches!(
             (self.generation, known.generation),
@@ -239,9 +238,9 @@ impl Told {
     }
 }
 
-/// Splits a group's history where the coordinator deleted the group, as Kafka does with an empty
-/// group without offsets. Its generations then start again, with new members. That is possible only
-/// before the first acknowledged commit.
+/// Splits a group's history at each point where the coordinator deleted the group, as Kafka does with an empty group
+/// without offsets. The group's generations then restart, with new members. Such a deletion is possible only before the
+/// first acknowledged commit.
 fn incarnations<'a>(owned: &[Owned<'a>], first_commit_ns: Option<u64>) -> Vec<Vec<Owned<'a>>> {
     let mut by_request = owned.to_vec();
     by_request.sort_by_key(|owner| owner.asked_ns);
@@ -263,7 +262,7 @@ fn incarnations<'a>(owned: &[Owned<'a>], first_commit_ns: Option<u64>) -> Vec<Ve
     incarnations
 }
 
-/// Nothing commits in a generation once a later one is known (I9).
+/// Checks that no commit of a generation is acknowledged once a later generation is known (I9).
 fn check_stale_commits<'a>(
     group: &str,
     owned: &[Owned<'_>],
@@ -289,7 +288,7 @@ fn check_stale_commits<'a>(
     }
 }
 
-/// One owner for a partition and generation, and generations that only grow (I10).
+/// Checks that a partition has one owner per generation, and that generations only increase (I10).
 fn check_owners(group: &str, owned: &[Owned<'_>], found: &mut Vec<Anomaly>) {
     let mut owners: BTreeMap<(u32, &TopicPartition), &Owned<'_>> = BTreeMap::new();
     for owner in owned {
@@ -323,7 +322,7 @@ fn check_owners(group: &str, owned: &[Owned<'_>], found: &mut Vec<Anomaly>) {
 }
 
 impl Lives<'_> {
-    /// Whether some generation was held within this time and owned everything.
+    /// Whether some generation that was active within this period had an owner for every partition.
     fn becomes_stable(&self, owned: &[Owned<'_>]) -> bool {
         let mut held: BTreeMap<u32, BTreeSet<&TopicPartition>> = BTreeMap::new();
         for owner in owned {

@@ -1,7 +1,7 @@
-//! A correct log makes no anomaly, and one corruption of what clients saw makes at least one.
+//! Property tests: a correct log produces no anomaly, and a single corruption of its history produces at least one.
 //!
-//! A model log is written and read by random clients; the history is what a correct broker would
-//! have shown them. Each corruption then changes one fact in the way in which a broker could fail.
+//! Random clients write and read a model log, which yields the history that a correct broker would have produced. Each
+//! corruption then changes one detail of that history, as a faulty broker could.
 
 use super::check;
 use crate::history::{
@@ -53,7 +53,7 @@ fn partition_of(partition: u32) -> TopicPartition {
     }
 }
 
-/// What a correct broker shows to clients that take these steps.
+/// Returns the history that a correct broker produces for these steps.
 fn run(steps: &[Step]) -> History {
     let mut logs: BTreeMap<u32, Vec<Value>> = BTreeMap::new();
     let mut positions: BTreeMap<(u32, u32), u64> = BTreeMap::new();
@@ -170,28 +170,28 @@ fn run(steps: &[Step]) -> History {
     history
 }
 
-/// One fact told wrong, and the rule that must notice.
+/// A single change to a history that some rule must detect.
 #[derive(Clone, Copy, Debug)]
 enum Corruption {
-    /// Drop a value from every poll.
+    /// A value is missing from every poll.
     Lose,
-    /// One poll leaves out a record before its last.
+    /// One poll omits a record other than its last.
     Skip,
     /// The final poll returns its first value again, past the end.
     Duplicate,
-    /// One poll shows another value at an offset.
+    /// One poll returns a different value at an offset.
     Change,
-    /// One poll returns two records in the other order.
+    /// One poll returns two records in reverse order.
     Swap,
-    /// A read value's send is said to have failed.
+    /// The send of a value that was read is marked as failed.
     Fail,
-    /// The last log-end answer of a partition with records is 0.
+    /// The last log end query of a non-empty partition returns 0.
     EndGoesBack,
-    /// Two acknowledged sends of one process are told with each other's offsets.
+    /// Two acknowledged sends of one process have their offsets swapped.
     SwapAcknowledgements,
 }
 
-/// Applies a corruption where `pick` points; false when the history has no place for it.
+/// Applies a corruption at the position that `pick` selects. Returns `false` if the history has no suitable position.
 fn corrupt(history: &mut History, corruption: Corruption, pick: usize) -> bool {
     fn reads_of(entry: &mut Entry) -> Option<&mut Vec<Read>> {
         match &mut entry.operation {
@@ -225,7 +225,8 @@ fn corrupt(history: &mut History, corruption: Corruption, pick: usize) -> bool {
         Corruption::Skip => {
             reads.retain(|read| read.offset != victim.offset);
             *reads_of(&mut history.entries[poll]).expect("polls are polls") = reads;
-            // An unknown send that this poll alone had shown leaves no trace to judge by.
+            // If the send's outcome is unknown and only this poll returned its value, the checker cannot detect the
+            // omission.
             let elsewhere = history
                 .entries
                 .iter_mut()

@@ -1,4 +1,4 @@
-//! Each rule is shown to fire on the smallest history that breaks it, and to stay silent beside it.
+//! Tests that each rule reports the smallest history that violates it, and accepts similar valid histories.
 
 mod transactions;
 

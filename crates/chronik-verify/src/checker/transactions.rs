@@ -1,15 +1,15 @@
 //! The rules of transactions (I8), and of the offsets that they commit (I9).
 //!
-//! | anomaly | what it is |
+//! | anomaly | meaning |
 //! |---|---|
 //! | aborted write read | read_committed returned a record of an aborted transaction |
-//! | uncommitted write read | it returned a record before the transaction's commit was requested |
+//! | uncommitted write read | read_committed returned a record before the transaction's commit was requested |
 //! | lost transaction | a commit was acknowledged, and read_committed returns none of its records |
 //! | torn transaction | read_committed returns some records of a transaction and not others |
 //! | commit after abort | a commit was acknowledged after an abort, or after the producer was fenced |
 //! | processed twice, never processed | an input has two outputs, or none although the group's offset passed it |
 //! | uncommitted offset read | OffsetFetch returned an offset that only open or aborted transactions sent |
-//! | stale offset read | with `require_stable`, it returned less than a committed transaction sent |
+//! | stale offset read | OffsetFetch with `require_stable` returned less than a committed transaction sent |
 //! | stuck last stable offset | a transaction is open long after its timeout |
 //!
 //! A commit with an unknown outcome may take effect, even if a later abort is acknowledged.
@@ -27,15 +27,15 @@ use crate::history::{
 pub struct TransactionAnomaly {
     /// One of the names in the module's table.
     pub name: &'static str,
-    /// The entry at which it shows.
+    /// The entry at which the anomaly appears.
     pub entry: usize,
-    /// The entry that it contradicts.
+    /// The entry that `entry` contradicts, if any.
     pub other: Option<usize>,
-    /// The facts, in words.
+    /// A description of the anomaly.
     pub details: String,
 }
 
-/// What the producer learned about the end of a transaction.
+/// The result of a transaction, as far as its producer knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
     /// The commit in `entry` was acknowledged. The first attempt began at `requested_ns`.
@@ -58,7 +58,7 @@ impl Decision {
     }
 }
 
-/// The decision of each transaction that has one. The others never commit.
+/// Returns the decision of each transaction that has one. A transaction without a decision never commits.
 pub(crate) fn decisions(entries: &[Entry]) -> BTreeMap<Transaction, Decision> {
     let mut decisions: BTreeMap<Transaction, Decision> = BTreeMap::new();
     for entry in in_order(entries) {
@@ -177,7 +177,7 @@ impl<'a> Rules<'a> {
             }
     }
 
-    /// Whether the final read has this record, or a later one with its key (I11).
+    /// Whether the final read returned this record, or a later record with the same key (I11).
     fn has_key(&self, value: Value, send: &Send<'_>, keys: u64) -> bool {
         self.facts.sightings.iter().rev().any(|read| {
             read.value.0 % keys == value.0 % keys

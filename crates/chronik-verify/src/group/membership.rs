@@ -1,6 +1,6 @@
-//! [`chronik_client::Membership`] for a [`Group`], with its errors sorted for the checker.
+//! Wraps [`chronik_client::Membership`] for a [`Group`], and classifies its errors for the checker.
 //!
-//! Absent: retries, and what a member does with its partitions.
+//! Absent: retries, and the processing of a member's partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::{Group, Protocol};
 #[derive(Clone)]
 pub(super) struct Membership {
     pub(super) group: Arc<Group>,
-    /// FindCoordinator goes to these in turn.
+    /// The broker addresses, to which FindCoordinator is sent in turn.
     addresses: Vec<String>,
     options: ConnectionOptions,
     member: chronik_client::Membership,
@@ -37,7 +37,7 @@ impl From<ClientError> for Interrupt {
     }
 }
 
-/// The failure of a request of the group protocol.
+/// Classifies the error of a group protocol request.
 fn interrupt(error: ClientError) -> Interrupt {
     match error {
         ClientError::Refused { code, .. } => Interrupt::Code(code),
@@ -49,7 +49,7 @@ fn interrupt(error: ClientError) -> Interrupt {
 }
 
 impl Membership {
-    /// `timeout` is the session timeout, and the rebalance timeout.
+    /// `timeout` is both the session timeout and the rebalance timeout.
     pub(super) fn new(
         group: &Arc<Group>,
         addresses: Vec<String>,
@@ -74,7 +74,7 @@ impl Membership {
         }
     }
 
-    /// Empty until the coordinator has assigned one.
+    /// Returns the member id, which is empty until the coordinator has assigned one.
     pub(super) fn member_id(&self) -> String {
         self.member.member_id().unwrap_or_default().to_owned()
     }
@@ -84,7 +84,7 @@ impl Membership {
     }
 
     pub(super) async fn find(&mut self) -> Result<Connection, Interrupt> {
-        // Each attempt goes to the next node, because this one's metadata may be stale.
+        // Each attempt goes to the next node, because a node's metadata may be stale.
         let address = self.addresses[0].clone();
         self.addresses.rotate_left(1);
         let broker = self.connect(&address).await?;
@@ -125,7 +125,7 @@ impl Membership {
         sent.await.map_err(interrupt)
     }
 
-    /// The stable committed offsets; -1 where there is none.
+    /// Fetches the stable committed offsets. A partition without a committed offset gets -1.
     pub(super) async fn fetch_offsets(
         &self,
         coordinator: &Connection,
@@ -162,7 +162,7 @@ impl Membership {
         sent.await.map_err(interrupt)
     }
 
-    /// Leaves the group if it is a member, and forgets its id whatever the response.
+    /// Leaves the group if the member has joined, and forgets the member id regardless of the response.
     pub(super) async fn resign(&mut self, coordinator: &Connection) {
         if self.member.member_id().is_some() {
             let _ = self.leave(coordinator).await;

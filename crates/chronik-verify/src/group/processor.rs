@@ -1,8 +1,8 @@
 //! A member that consumes, transforms and produces: each input gives one output, and a transaction
 //! commits the outputs together with the offsets (KIP-447).
 //!
-//! After any failure it joins as a new member and fetches the offsets again. A new generation takes a
-//! write, so a deposed coordinator with stale offsets cannot admit it.
+//! After any failure, the processor joins as a new member and fetches the offsets again. A new generation requires a
+//! write, so a deposed coordinator with stale offsets cannot admit the new member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -26,7 +26,8 @@ use crate::{Reader, Recorder};
 const INPUTS_PER_TRANSACTION_MAX: usize = 500;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
-/// Long enough for another member to take over the partitions.
+/// The pause between leaving the group and continuing the transaction. It is long enough for another member to take
+/// over the partitions.
 const ZOMBIE_PAUSE: Duration = Duration::from_millis(400);
 
 /// How a processor behaves.
@@ -34,15 +35,15 @@ const ZOMBIE_PAUSE: Duration = Duration::from_millis(400);
 pub struct ProcessorOptions {
     /// The addresses of the brokers.
     pub addresses: Vec<String>,
-    /// Its session timeout and rebalance timeout.
+    /// The processor's session timeout and rebalance timeout.
     pub session_timeout: Duration,
     /// The pause after each transaction.
     pub interval: Duration,
-    /// At most this long after joining, it leaves the group in the middle of a transaction.
+    /// The maximum time after joining before the processor leaves the group in the middle of a transaction.
     pub lifetime_max: Duration,
 }
 
-/// One process of the history.
+/// A transactional group member, which is one process in the history.
 pub struct Processor {
     membership: Membership,
     workload: TransactionWorkload,
@@ -62,13 +63,13 @@ enum Departure {
 
 /// Why a member stops processing in a generation.
 enum Ended {
-    /// It is stopping, has left, or does not know whether its transaction committed.
+    /// The member is stopping, has left, or does not know whether its transaction committed.
     Membership,
     Generation,
 }
 
 impl Processor {
-    /// A processor that has not joined yet.
+    /// Creates a processor that has not joined its group yet.
     pub fn new(
         group: &Arc<Group>,
         workload: &TransactionWorkload,
@@ -119,7 +120,7 @@ impl Processor {
         &self.workload.input.recorder
     }
 
-    /// One membership, from FindCoordinator to LeaveGroup.
+    /// Runs one membership, from FindCoordinator to LeaveGroup.
     async fn serve(&mut self, stop: &mut watch::Receiver<bool>) -> Result<(), Interrupt> {
         // This also ends the member's own transaction, whose pending offsets would block the fetch.
         let initialised = self.producer.initialise().await;
@@ -183,7 +184,7 @@ impl Processor {
         }
     }
 
-    /// Waits while a transaction has pending offsets for these partitions.
+    /// Fetches the committed offsets, and retries while a transaction has pending offsets for these partitions.
     async fn fetch_offsets(
         &self,
         coordinator: &Connection,
@@ -202,7 +203,8 @@ impl Processor {
         Err(Interrupt::Code(ErrorCode::UnstableOffsetCommit))
     }
 
-    /// Records the offsets that a join at `invoked` has led to, and starts reading there.
+    /// Records the offsets that were fetched after the join that began at `invoked`, and opens a reader at those
+    /// offsets.
     async fn open_reader(
         &self,
         invoked: u64,
@@ -249,7 +251,7 @@ impl Processor {
                 (input.topic.clone(), record.partition),
                 record.offset.next(),
             );
-            // The reader has reported a corrupt record.
+            // A corrupt record is skipped, because the reader has already reported it.
             let Some((writer, number)) = record.value.as_deref().and_then(identify) else {
                 continue;
             };
@@ -284,7 +286,7 @@ impl Processor {
     }
 }
 
-/// Returns when a heartbeat fails.
+/// Sends heartbeats until one fails.
 async fn send_heartbeats(
     membership: &Membership,
     coordinator: &Connection,
@@ -298,7 +300,7 @@ async fn send_heartbeats(
     }
 }
 
-/// Waits for one record, and takes those that have arrived with it. Never returns for a member
+/// Waits for one record, and returns it with the other records that have already arrived. Never returns for a member
 /// without partitions, or after a failure that the reader has recorded.
 async fn poll(reader: &mut Reader) -> Vec<FetchedRecord> {
     let Some(first) = reader.next().await else {

@@ -64,7 +64,7 @@ impl Session {
                 Err(Interrupt::Code(ErrorCode::UnknownMemberId)) => {
                     self.membership.forget_member_id()
                 }
-                // The coordinator recovers or moves.
+                // The coordinator is recovering or moving, so the member retries.
                 Err(
                     Interrupt::Disconnected
                     | Interrupt::Code(
@@ -87,7 +87,7 @@ impl Session {
         Ok(())
     }
 
-    /// Runs generation after generation with one coordinator; `Ok` once the member has left.
+    /// Runs successive generations with one coordinator. Returns `Ok` once the member has left.
     async fn serve(&mut self) -> Result<(), Interrupt> {
         let coordinator = self.membership.find().await?;
         loop {
@@ -104,8 +104,8 @@ impl Session {
                 generation,
                 partitions,
             });
-            // Reading runs for the whole generation: a fetcher that is interrupted for each round
-            // of commits may never finish connecting to a new leader.
+            // The reader runs for the whole generation, because a fetcher that is interrupted for each round of commits
+            // may never finish connecting to a new leader.
             let ended = tokio::select! {
                 biased;
                 ended = self.commit_until_stopped(&coordinator, generation, &positions) => ended,
@@ -168,7 +168,7 @@ impl Session {
         Ok(Some(reader.await?))
     }
 
-    /// The committed offsets of newly assigned partitions.
+    /// Fetches and checks the committed offsets of newly assigned partitions.
     async fn fetch_offsets(
         &self,
         coordinator: &Connection,
@@ -206,7 +206,8 @@ impl Session {
             .membership
             .commit(coordinator, generation, partition, position);
         let result = commit.await;
-        // A coordinator that loses its partition returns an error for a commit that may survive.
+        // A failed commit has an unknown outcome, because a coordinator that loses its partition returns an error for a
+        // commit that may still survive.
         let outcome = result.as_ref().map_or(Outcome::Unknown, |()| Outcome::Ok);
         self.record(invoked, outcome, partition, |at| Operation::CommitOffset {
             group: self.group.name.clone(),
@@ -220,18 +221,19 @@ impl Session {
         Ok(())
     }
 
-    /// Member epochs are not generations: members commit in different epochs at the same time.
+    /// The generation to record in the history. Returns `None` in the consumer protocol, because members there commit
+    /// in different member epochs at the same time.
     fn in_history(&self, generation: i32) -> Option<u32> {
         (self.group.options.protocol == Protocol::Classic).then(|| generation.unsigned_abs())
     }
 
-    /// The start of an operation in a consumer's history.
+    /// The current time for an operation in the history, or 0 if the member does not consume.
     fn stamp(&self) -> u64 {
         let consumer = self.consumer.as_ref();
         consumer.map_or(0, |consumer| consumer.workload.recorder.stamp())
     }
 
-    /// The start of a join, if the group records assignments.
+    /// The start time of a join, or `None` if the group does not record assignments.
     fn stamp_assignment(&self) -> Option<u64> {
         self.group.options.records_assignments.then(|| self.stamp())
     }

@@ -1,4 +1,4 @@
-//! Each rule of groups fires on the smallest history that breaks it, and is silent beside it.
+//! Tests that each group rule reports the smallest history that violates it, and accepts similar valid histories.
 
 use crate::checker::check;
 use crate::history::{Entry, History, Operation, Outcome, Process, TopicPartition};
@@ -36,7 +36,7 @@ impl Script {
         self
     }
 
-    /// The last operation lasted as long, and what comes next overlaps it.
+    /// Extends the last operation by `ns`, so that the following operations overlap it.
     fn lasting(mut self, ns: u64) -> Self {
         let last = self.history.entries.last_mut();
         last.expect("something happened").returned_ns += ns;

@@ -1,4 +1,4 @@
-//! The rules of transactions, each on the smallest history that breaks it and on one that does not.
+//! Tests each transaction rule with the smallest history that violates it, and with a history that does not.
 
 use super::*;
 use crate::history::Cleanup;
@@ -11,7 +11,8 @@ impl Script {
         self.poll_at(4, Some(0), Isolation::ReadCommitted, reads)
     }
 
-    /// Sends an output for input 10 and the offset after it. The output is `20 + offset`.
+    /// In one transaction, sends an output for input 10 and commits the offset after that input. The output's value is
+    /// `20 + offset`.
     fn process(self, transaction: u32, offset: u64) -> Self {
         let (transaction, output) = (Transaction(transaction), Value(20 + offset));
         let transform = Operation::Transform {
@@ -89,12 +90,12 @@ fn outputs() -> TopicPartition {
     }
 }
 
-/// Transaction 5 has written values 10 and 11.
+/// Returns a script in which transaction 5 has written values 10 and 11.
 fn two_writes() -> Script {
     script().in_transaction(5, 10, 0).in_transaction(5, 11, 1)
 }
 
-/// Input 10 is at offset 0 and has been read.
+/// Returns a script in which input 10 is at offset 0 and has been read.
 fn one_input() -> Script {
     script().acked(1, 10, 0).read_committed(&[(0, 10)])
 }

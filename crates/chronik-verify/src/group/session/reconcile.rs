@@ -1,7 +1,7 @@
 //! A member's loop in the consumer protocol (KIP-848).
 //!
-//! The member stops reading and committing a partition before a heartbeat revokes it. It keeps its
-//! epoch and partitions through a failover of the coordinator, and drops both when it is fenced.
+//! The member stops reading and committing a partition before its heartbeat confirms the revocation. It keeps its epoch
+//! and partitions through a failover of the coordinator, and drops both when it is fenced.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ use crate::group::Assignment;
 use crate::group::membership::Interrupt;
 use crate::history::{Operation, Outcome};
 
-/// What the coordinator has last told the member. The default is a member that has to join.
+/// The member epoch and assignment that the coordinator last sent. The default value stands for a member that has yet
+/// to join.
 #[derive(Default)]
 pub(super) struct Reconciled {
     epoch: i32,
@@ -30,7 +31,7 @@ impl Reconciled {
 }
 
 impl Session {
-    /// Follows the assignments of one coordinator; `Ok` once the member has left.
+    /// Follows the assignments of one coordinator. Returns `Ok` once the member has left.
     pub(super) async fn reconcile(&mut self, state: &mut Reconciled) -> Result<(), Interrupt> {
         let coordinator = self.membership.find().await?;
         self.send_heartbeat(&coordinator, state).await?;
