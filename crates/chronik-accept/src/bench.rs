@@ -1,7 +1,7 @@
-//! The loads that parts share, as options for the clients of `chronik bench`.
+//! The loads that several parts of an acceptance run share, as options for the clients of `chronik bench`.
 //!
-//! All write records of 1 KiB with acks=all. Absent: loads under faults, whose history the checker
-//! needs (`load.rs`), and the independent client (`librdkafka.rs`).
+//! Every load writes records of 1 KiB with acks=all. Absent: loads under faults, whose history the checker needs
+//! (`load.rs`), and the independent client (`librdkafka.rs`).
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use chronik_protocol::Codec;
 
 use crate::{Failure, Size};
 
-/// The bytes of a value.
+/// The size of each record's value.
 pub(crate) const VALUE_BYTES: usize = 1024;
 
-/// The steady load writes this many records at once, as one batch, with one of so many keys each.
+/// The steady load writes this many records at once, as one batch. Each record has one of `STEADY_KEYS` keys.
 const STEADY_BATCH_RECORDS: usize = 16;
 const STEADY_KEYS: u64 = 1024;
 
@@ -46,8 +46,8 @@ pub(crate) fn flat_out(records: u64) -> Options {
     }
 }
 
-/// An open loop of equal requests, each with `batches` batches of `records` records for successive
-/// partitions. A request's records are due together, so its latency includes no time for batching.
+/// An open-loop load of equal requests, each with `batches` batches of `records` records for successive partitions. A
+/// request's records are all due at the same time, so its latency includes no time for batching.
 pub(crate) fn fixed_rate(
     bytes_per_second: u64,
     batches: usize,
@@ -58,7 +58,7 @@ pub(crate) fn fixed_rate(
         // Without idempotence a request need not wait for earlier ones.
         idempotent: false,
         max_in_flight: 1024,
-        // The framing of the records leaves no space for one more.
+        // The size of one extra value covers the framing of the records, and leaves no space for another record.
         batch_size: (records + 1) * VALUE_BYTES,
         request_size: batches * records * VALUE_BYTES,
         linger: Duration::ZERO,
@@ -74,7 +74,7 @@ pub(crate) fn steady_rate(size: Size) -> u64 {
     size.pick(20_000_000, 2_000_000)
 }
 
-/// The load beside which latencies and restarts are measured.
+/// The background load under which latencies and restarts are measured.
 pub(crate) fn steady(size: Size, time: Duration) -> Options {
     let limit = Limit::Duration(time);
     Options {
@@ -146,7 +146,7 @@ pub(crate) async fn fill(
     .await
 }
 
-/// The bytes of the values of so many records.
+/// The total size of the values of `records` records.
 pub(crate) fn value_bytes(records: u64) -> u64 {
     records * VALUE_BYTES as u64
 }

@@ -1,7 +1,7 @@
-//! An ext4 volume with the caps of a plain gp3 volume. It adds no latency.
+//! An ext4 volume that is throttled to the throughput and IOPS caps of a baseline gp3 volume. It adds no latency.
 //!
-//! The caps are on a second loop device below the mounted one, so writes count after the kernel has merged them, as in
-//! a cloud. Little may wait in the page cache, so a short run behaves like a long one.
+//! The caps apply to a second loop device below the mounted one, so writes are counted after the kernel has merged
+//! them, as in a cloud. Dirty pages are limited to a small amount, so that a short run behaves like a long one.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,12 +13,12 @@ const CAPS: [(&str, u64); 2] = [("write_bps_device", 125 << 20), ("write_iops_de
 const DIRTY_BYTES_MAX: u64 = 192 << 20;
 const VOLUME_BYTES: u64 = 16 << 30;
 
-/// Unmounted when dropped.
+/// A throttled volume, which is unmounted when dropped.
 pub(crate) struct CappedVolume {
     path: PathBuf,
-    /// Such as `/dev/loop0`.
+    /// The mounted loop device, such as `/dev/loop0`.
     device: String,
-    /// The device that backs it, and has the caps.
+    /// The loop device below `device`, to which the caps apply.
     lower: String,
 }
 
@@ -28,7 +28,7 @@ impl CappedVolume {
         has_caps && tools::is_root() && tools::is_there("losetup", "--version")
     }
 
-    /// Creates its image and its mount point in `folder`.
+    /// Creates the volume's image file and mount point in `folder`, and mounts the volume.
     pub(crate) fn mount(folder: &Path) -> Result<Self, Failure> {
         let (image, path) = (folder.join("image"), folder.join("volume"));
         let created = std::fs::File::create(&image).and_then(|file| file.set_len(VOLUME_BYTES));
@@ -40,7 +40,7 @@ impl CappedVolume {
             lower: attach(&image)?,
         };
         volume.device = attach(Path::new(&volume.lower))?;
-        // Otherwise the kernel would zero its tables during the runs.
+        // Without these options the kernel would zero the inode tables and the journal during the measurements.
         let options = "lazy_itable_init=0,lazy_journal_init=0,nodiscard";
         tools::run(Command::new("mkfs.ext4").args(["-q", "-E", options, &volume.device]))?;
         tools::run(Command::new("mount").arg(&volume.device).arg(&volume.path))?;
@@ -75,7 +75,7 @@ impl CappedVolume {
         Ok(512 * self.counter(6)?)
     }
 
-    /// Writes and flushes so far, as the caps count them.
+    /// The number of writes and flushes so far, counted as the IOPS cap counts them.
     pub(crate) fn writes(&self) -> Result<u64, Failure> {
         self.counter(4)
     }
@@ -91,7 +91,8 @@ impl CappedVolume {
 }
 
 impl Drop for CappedVolume {
-    /// The next user of the loop device would inherit the caps. Steps fail for what `mount` has not reached.
+    /// Resets the caps, which the next user of the loop device would otherwise inherit. Errors are ignored, because
+    /// `mount` may have failed before it set everything up.
     fn drop(&mut self) {
         let _ = self.set_capped(false);
         let _ = write(&attribute(&self.device, "bdi/strict_limit"), 0);
@@ -103,7 +104,7 @@ impl Drop for CappedVolume {
     }
 }
 
-/// Returns the new loop device.
+/// Attaches a loop device to `backing`, and returns the device's path.
 fn attach(backing: &Path) -> Result<String, Failure> {
     let flags = ["--direct-io=on", "--find", "--show"];
     Ok(

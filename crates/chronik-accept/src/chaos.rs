@@ -45,10 +45,10 @@ use crate::setup::{block_on, existing};
     about = "Runs three nodes and third-party clients under faults"
 )]
 pub struct Options {
-    /// Begin no further fault after this time, once every kind has been injected
+    /// Begin no further fault after this time, once every kind of fault has been injected
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u64,
-    /// Determines the faults; random by default
+    /// The seed that determines the faults; random by default
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     /// Run this node binary instead of the debug build
@@ -60,13 +60,13 @@ pub struct Options {
     /// Run applications that use transactions, and check that each input has exactly one output
     #[arg(long)]
     transactions: bool,
-    /// Give one node a fault of its network or disk that does not end: all of them, or those named. Needs root
+    /// Give one node a lasting network or disk fault. Runs the named outages, or all if none is named. Needs root
     #[arg(long, value_name = "NAME", num_args = 0.., value_delimiter = ',', conflicts_with = "transactions")]
     outages: Option<Vec<outages::Outage>>,
     /// With --outages: use TLS between the nodes
     #[arg(long, requires = "outages")]
     tls: bool,
-    /// With --transactions: which applications
+    /// With --transactions: the applications to run
     #[arg(
         long,
         value_delimiter = ',',
@@ -74,7 +74,7 @@ pub struct Options {
         requires = "transactions"
     )]
     applications: Vec<Application>,
-    /// Check the run itself, on three nodes of Kafka
+    /// Run against three Kafka nodes, to validate the chaos run itself
     #[arg(long, requires = "transactions")]
     against_kafka: bool,
     /// The directory for data and logs; it is emptied first
@@ -95,7 +95,7 @@ pub struct Options {
     /// The directory target/clients
     #[arg(long, hide = true)]
     installed: PathBuf,
-    /// The task runner, which prepares nodes of Kafka
+    /// The task runner, which sets up the Kafka nodes
     #[arg(long, hide = true)]
     kafka: PathBuf,
 }
@@ -158,7 +158,8 @@ async fn exercise(
         faults.push(injected);
         fault.inject(system).await?;
         system.wait_healthy().await?;
-        // Otherwise the first node would soon lead nothing, and the last to be spared everything.
+        // Elects the preferred leaders. Otherwise the first node would soon lead no partition, and the node that was
+        // spared longest would lead all of them.
         system.admin.elect_leaders(false, None).await?;
     }
     table.verify(system).await?;

@@ -1,12 +1,12 @@
-//! Judges a figure by what the product reaches today, and shows the goal beside it.
+//! Checks a measured figure for a regression against the last measurement, and reports whether it reaches the goal.
 
 use crate::Outcome;
 
 /// The factor by which medians differ between runs on one machine.
 const TOLERANCE: f64 = 1.15;
 
-/// Fails on a regression. `today` is the last measured figure. Ratios differ between kinds of machine, so on another
-/// one, first measure the previous release.
+/// A bound that fails on a regression. `baseline` is the last measured figure. Ratios differ between kinds of machine,
+/// so on a different machine, first measure the previous release.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Check {
     today: f64,
@@ -31,7 +31,7 @@ impl Check {
         }
     }
 
-    /// Adds a row for `value`, which `measured` describes. A value that is not a number fails.
+    /// Adds a row that compares `value` with the bound. `measured` is the value as text. NaN fails the check.
     pub(crate) fn judge(
         self,
         outcome: &mut Outcome,

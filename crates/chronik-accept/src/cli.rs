@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use crate::{Failure, tools};
 
-/// The binary, and the cluster that its commands go to. A command is its words, separated by spaces.
+/// The binary, and the cluster that its commands are sent to. Each command is passed as one string of space-separated
+/// arguments.
 #[derive(Clone, Debug)]
 pub(crate) struct Cli<'a> {
     pub(crate) binary: &'a Path,
@@ -20,7 +21,7 @@ impl Cli<'_> {
         tools::run(&mut self.command(words))
     }
 
-    /// As [`Self::run`], with `--json`.
+    /// Runs a command with `--json` like [`Self::run`], and parses its output.
     pub(crate) fn json(&self, words: &str) -> Result<Value, Failure> {
         let output = self.run(&format!("{words} --json"))?;
         serde_json::from_str(&output)
@@ -41,7 +42,7 @@ impl Cli<'_> {
         }
     }
 
-    /// Waits until the cluster is healthy with at least so many nodes; returns its status.
+    /// Waits until the cluster is healthy with at least `nodes` nodes, and returns its status.
     pub(crate) fn wait_healthy(&self, nodes: usize) -> Result<Value, Failure> {
         self.json(&format!(
             "cluster status --wait-healthy 120s --nodes {nodes}"

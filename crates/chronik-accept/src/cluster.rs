@@ -1,7 +1,8 @@
-//! Three nodes of one system as processes on this machine, as their clients see them.
+//! A cluster of three Chronik or Kafka nodes, run as processes on this machine and observed as a client would observe
+//! it.
 //!
-//! What a node is started with is all that differs between Chronik and Kafka. Whether it is ready is
-//! asked over sockets, like everything else. Each node's log stays in the run's folder.
+//! Only the command line of a node differs between Chronik and Kafka. Readiness, like all other state, is queried over
+//! sockets. Each node's log is kept in the run's folder.
 
 mod elastic;
 mod view;
@@ -22,42 +23,42 @@ pub(crate) use view::{Led, Phase, View, Watched, watch_over};
 /// The nodes' ids.
 pub(crate) const NODES: [i32; 3] = [1, 2, 3];
 
-/// How long anything may take on a busy machine before the run has failed.
+/// How long any wait may take on a busy machine before the run fails.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two looks at what the nodes tell.
+/// The interval at which the nodes' metadata is polled.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// What the nodes know and nobody else, where they are not on one loopback.
+/// The shared cluster secret, which the nodes need when they are not all on the same loopback interface.
 const SECRET: &str = "known to the nodes of an acceptance run";
 
-/// Whose nodes.
+/// The software that a cluster's nodes run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum System {
-    /// Of what is accepted.
+    /// The Chronik binary under test.
     Chronik,
-    /// Of a real Kafka.
+    /// Apache Kafka.
     Kafka,
 }
 
-/// Three nodes, running or not.
+/// Three nodes, each of which may be running or stopped.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     name: String,
     is_kafka: bool,
-    /// The processes.
+    /// The node processes.
     pub(crate) nodes: chronik_testkit::Cluster,
     logs: PathBuf,
     folder: TempDir,
 }
 
 impl Cluster {
-    /// Nodes on empty directories, formatted if the system needs that. None is started.
+    /// Creates a cluster on empty data directories, which are formatted if the system requires it. No node is started.
     pub(crate) fn of(setup: &Setup, system: System, name: &str) -> Result<Self, Failure> {
         Self::at(setup, system, name, Addresses::loopback(1)?)
     }
 
-    /// The same with a network namespace for each node, so that links can be cut. Needs a private
-    /// network for this process, and allows one cluster of each system at a time.
+    /// Like [`Self::of`], but gives each node its own network namespace, so that links can be cut. This process must
+    /// have a private network, and only one cluster of each system can exist at a time.
     pub(crate) fn linked(setup: &Setup, system: System, name: &str) -> Result<Self, Failure> {
         let addresses = Addresses::in_network(Network::new(system as u8)?);
         let mut cluster = Self::at(setup, system, name, addresses)?;
@@ -95,7 +96,7 @@ impl Cluster {
         })
     }
 
-    /// The prefix of its log files, which differs between the systems.
+    /// The prefix of the cluster's log files, which differs between Chronik and Kafka.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
@@ -105,7 +106,7 @@ impl Cluster {
         self.folder.path()
     }
 
-    /// Whether the data directories stay when the cluster is dropped.
+    /// Sets whether the data directories are kept when the cluster is dropped.
     pub(crate) fn keep_data(&mut self, keeps: bool) {
         self.folder.disable_cleanup(keeps);
     }
@@ -119,7 +120,7 @@ impl Cluster {
         };
     }
 
-    /// Starts a node and returns at once.
+    /// Starts a node without waiting for it to be ready.
     pub(crate) fn start(&mut self, id: i32) -> Result<(), Failure> {
         Ok(self.nodes.spawn(index(id))?)
     }
@@ -164,17 +165,17 @@ impl Cluster {
         }?)
     }
 
-    /// Where a node serves clients.
+    /// The address at which a node serves clients.
     pub(crate) fn address(&self, id: i32) -> &str {
         self.nodes.addresses.kafka_of(index(id))
     }
 
-    /// All addresses, as clients take them.
+    /// The addresses of all nodes, as a bootstrap list for clients.
     pub(crate) fn bootstrap(&self) -> String {
         self.nodes.bootstrap()
     }
 
-    /// The processes that run.
+    /// The process ids of the running nodes.
     pub(crate) fn pids(&self) -> impl Iterator<Item = u32> {
         self.nodes.running().map(|(_, node)| node.pid())
     }
@@ -184,7 +185,7 @@ impl Cluster {
         format!("logs in {}/{}-*.log", self.logs.display(), self.name)
     }
 
-    /// What each running node tells, in the order of their ids, once a condition on it holds.
+    /// Polls the metadata of each running node until `holds` is true. Returns the nodes' views in node id order.
     pub(crate) async fn until(
         &self,
         what: &str,
@@ -211,7 +212,7 @@ impl Cluster {
         }
     }
 
-    /// Who leads the metadata log.
+    /// Returns the id of the active controller, which leads the metadata log.
     pub(crate) async fn controller(&self) -> Result<i32, Failure> {
         view::controller(self.address(NODES[0])).await
     }
@@ -229,8 +230,7 @@ impl Cluster {
             .await
     }
 
-    /// Makes a topic with three replicas, of which two have to have a record; every running node
-    /// knows it when this returns.
+    /// Creates a topic with three replicas and `min.insync.replicas=2`, and waits until every running node knows it.
     pub(crate) async fn create(&self, name: &str, partitions: i32) -> Result<(), Failure> {
         let topic = NewTopic {
             name: name.to_owned(),
@@ -243,7 +243,7 @@ impl Cluster {
         self.known(name, partitions).await
     }
 
-    /// Waits until every running node knows a topic with so many partitions.
+    /// Waits until every running node knows the topic with this number of partitions.
     pub(crate) async fn known(&self, topic: &str, partitions: i32) -> Result<(), Failure> {
         let last = (topic.to_owned(), partitions - 1);
         let knows = |view: &View| view.partitions.contains_key(&last);
@@ -255,18 +255,18 @@ impl Cluster {
     }
 }
 
-/// The test kit's form of a node id.
+/// Converts a node id to the form that the test kit uses.
 pub(crate) fn index(id: i32) -> usize {
     id.unsigned_abs() as usize
 }
 
-/// Three nodes of Kafka on formatted directories.
+/// Prepares three Kafka nodes on formatted directories.
 fn kafka_nodes(
     setup: &Setup,
     addresses: Addresses,
     folder: &Path,
 ) -> Result<chronik_testkit::Cluster, Failure> {
-    // Deleted files are gone before the next run.
+    // The delete delay is short, so that deleted files are gone before the next run.
     let properties = ["log.segment.delete.delay.ms=100"];
     let (hosts, port) = (&addresses.hosts, addresses.first_port);
     let commands = kafka::commands(setup, folder, hosts, port, &properties)?;

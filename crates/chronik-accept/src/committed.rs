@@ -1,5 +1,5 @@
-//! Offsets that groups without members have committed: each follows from its group and partition, so
-//! that a client can check what it is told.
+//! Commits and verifies the offsets of groups without members. Each offset is derived from its group and partition, so
+//! that a client can check the offsets it fetches.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,51 +12,51 @@ use tokio::task::JoinSet;
 use crate::Failure;
 use crate::requests::{GIVE_UP, connect_early, expect_no_errors};
 
-/// The topic that is read, with an offset of every group in each partition.
+/// The topic that the offsets refer to. Every group has an offset in each of its partitions.
 pub(crate) const TOPIC: &str = "read";
 pub(crate) const PARTITIONS: i32 = 100;
-/// Partitions of `__consumer_offsets`, as they are by default.
+/// The default number of partitions of `__consumer_offsets`.
 pub(crate) const SHARDS: i32 = 50;
 
-/// Versions that name topics by their names.
+/// The OffsetCommit and OffsetFetch versions to use, which identify topics by name.
 pub(crate) const COMMIT: i16 = 8;
 const FETCH_OFFSETS: i16 = 8;
 
-/// Clients that commit, or read, at the same time.
+/// The number of clients that commit or fetch offsets concurrently.
 const CLIENTS: usize = 8;
 
-/// Before a coordinator that is not ready is asked again. Many do that at once, and are not to be
-/// what it is busy with.
+/// The backoff before retrying a coordinator that is not ready. Many clients retry at once, and their requests must not
+/// keep the coordinator busy.
 const AGAIN: Duration = Duration::from_millis(5);
 
-/// What a group with a number is called.
+/// Returns the group id for a group number.
 pub(crate) fn name(group: i32) -> String {
     format!("group-{group}")
 }
 
-/// The partition of `__consumer_offsets` that keeps a group: Kafka's rule.
+/// Returns the partition of `__consumer_offsets` that stores a group, using Kafka's hash.
 pub(crate) fn shard(group: i32) -> i32 {
     shard_of(&name(group))
 }
 
-/// The same of a name in ASCII.
+/// Like [`shard`], but takes the group's name, which must be ASCII.
 pub(crate) fn shard_of(name: &str) -> i32 {
     let hash = |hash: i32, byte: u8| hash.wrapping_mul(31).wrapping_add(i32::from(byte));
     name.bytes().fold(0, hash).checked_abs().unwrap_or(0) % SHARDS
 }
 
-/// One group of each partition of `__consumer_offsets` that keeps any of them.
+/// Picks one of `groups` for each partition of `__consumer_offsets` that stores any of them.
 pub(crate) fn one_of_each_shard(groups: &[i32]) -> Vec<i32> {
     let by_shard: BTreeMap<i32, i32> = groups.iter().map(|group| (shard(*group), *group)).collect();
     by_shard.into_values().collect()
 }
 
-/// What a group has committed in a partition: no other group has the same everywhere.
+/// The offset that a group commits for a partition. It differs between groups, so that a mix-up is detected.
 fn offset(group: i32, partition: i32) -> i64 {
     i64::from(group) * i64::from(PARTITIONS) + i64::from(partition)
 }
 
-/// A commit of a group without members.
+/// Builds the OffsetCommit request of a group without members.
 pub(crate) fn commit(
     group: i32,
     partitions: impl IntoIterator<Item = i32>,
@@ -77,7 +77,7 @@ pub(crate) fn commit(
     }
 }
 
-/// Commits all offsets of some groups, which a node coordinates.
+/// Commits all offsets of `groups`, whose coordinator must be `node`.
 pub(crate) async fn commit_all(node: &str, groups: &[i32]) -> Result<(), Failure> {
     let mut writers = JoinSet::new();
     for groups in shares(groups) {
@@ -93,7 +93,7 @@ pub(crate) async fn commit_all(node: &str, groups: &[i32]) -> Result<(), Failure
     all(writers).await.map(drop)
 }
 
-/// How many offsets of some groups, which a node coordinates, are what was committed.
+/// Fetches the offsets of `groups` from their coordinator `node`, and returns how many match what was committed.
 pub(crate) async fn count_right(node: &str, groups: &[i32]) -> Result<i32, Failure> {
     let mut readers = JoinSet::new();
     for groups in shares(groups) {
@@ -110,14 +110,14 @@ pub(crate) async fn count_right(node: &str, groups: &[i32]) -> Result<i32, Failu
     Ok(all(readers).await?.iter().sum())
 }
 
-/// Groups as they are shared out between clients.
+/// Divides the groups among the concurrent clients.
 fn shares(groups: &[i32]) -> Vec<Vec<i32>> {
     let share = groups.len().div_ceil(CLIENTS).max(1);
     groups.chunks(share).map(<[i32]>::to_vec).collect()
 }
 
-/// Returns when each group has been given all its offsets by the node that is named with it. One that
-/// is not there yet, or not ready, is asked again; `begun` is when it began to be.
+/// Waits until each group's offsets are all returned correctly by the node that the group is paired with. A node that
+/// is not up or not ready is retried. The timeout counts from `begun`.
 pub(crate) async fn until_right(groups: &[(i32, String)], begun: Instant) -> Result<(), Failure> {
     let mut askers = JoinSet::new();
     for (group, node) in groups.iter().cloned() {
@@ -140,7 +140,7 @@ pub(crate) async fn until_right(groups: &[(i32, String)], begun: Instant) -> Res
     all(askers).await.map(drop)
 }
 
-/// How many of a group's offsets are what was committed, or why it is not told.
+/// Returns how many of a group's offsets match what was committed, or the error code of the OffsetFetch response.
 async fn fetch(connection: &Connection, group: i32) -> Result<Result<i32, ErrorCode>, Failure> {
     let request = m::OffsetFetchRequest {
         groups: vec![m::offset_fetch_request::OffsetFetchRequestGroup {

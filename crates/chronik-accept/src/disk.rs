@@ -1,4 +1,4 @@
-//! A node's files, seen from outside: how large they are, and whether they are in memory.
+//! Inspects a node's files from outside the node: their sizes, and whether they are in the page cache.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,17 +11,17 @@ use rustix::fs::{Advice, fadvise, statvfs};
 use crate::setup::progress;
 use crate::{Failure, tools};
 
-/// Writes everything back: what one run has written does not disturb the next.
+/// Writes back all dirty pages, so that the writes of one run do not disturb the next.
 pub(crate) fn write_back() -> Result<(), Failure> {
     tools::run(&mut Command::new("sync")).map(drop)
 }
 
-/// Writes everything back and empties the page cache, where we may.
+/// Writes back all dirty pages and empties the page cache. Returns `false` on failure, such as a lack of permission.
 pub(crate) fn drop_caches() -> bool {
     write_back().is_ok() && std::fs::write("/proc/sys/vm/drop_caches", "3").is_ok()
 }
 
-/// Takes the files below a folder out of the page cache, as far as they are written back.
+/// Evicts the files below a folder from the page cache. Dirty pages are not evicted.
 pub(crate) fn make_cold(folder: &Path) -> Result<(), Failure> {
     for (path, _) in files(folder) {
         let file = match File::open(&path) {
@@ -35,18 +35,18 @@ pub(crate) fn make_cold(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The free bytes of the file system that has a folder.
+/// The free bytes of the file system that contains `folder`.
 pub(crate) fn available_bytes(folder: &Path) -> Result<u64, Failure> {
     let space = statvfs(folder).map_err(|e| Failure::io(folder.display())(e.into()))?;
     Ok(space.f_bavail * space.f_frsize)
 }
 
-/// Bytes of all files below a folder.
+/// The total size of all files below a folder.
 pub(crate) fn size_of(folder: &Path) -> u64 {
     files(folder).iter().map(|(_, bytes)| bytes).sum()
 }
 
-/// All files below a folder with their sizes. What goes away meanwhile is left out.
+/// All files below a folder, with their sizes. Files that are deleted during the scan are left out.
 pub(crate) fn files(folder: &Path) -> Vec<(PathBuf, u64)> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let below = entries.flat_map(|entry| match entry.metadata() {
@@ -57,7 +57,8 @@ pub(crate) fn files(folder: &Path) -> Vec<(PathBuf, u64)> {
     below.collect()
 }
 
-/// Waits until no sync has been slow for a second, so that the disk is done with earlier runs; two minutes at most.
+/// Waits until no sync has been slow for a second, which shows that the disk has finished the writes of earlier runs.
+/// Gives up after two minutes.
 pub(crate) fn until_calm(folder: &Path) -> Result<(), Failure> {
     const SLOW: Duration = Duration::from_millis(20);
     let file = tempfile::tempfile_in(folder).map_err(Failure::io(folder.display()))?;

@@ -1,10 +1,10 @@
-//! Why a part could not be carried out. A target that was missed is no failure but a verdict.
+//! The error that keeps a part from running to its end. A missed target is not a failure: it is reported as a verdict.
 
 use std::fmt;
 
 use chronik_client::{ClientError, SendError};
 
-/// A sentence for the person who ran it; nothing else decides by it.
+/// An error message for the user. No code makes decisions based on its text.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure(String);
 
@@ -14,7 +14,7 @@ impl Failure {
         Self(reason.into())
     }
 
-    /// A step of the operating system's that failed.
+    /// Returns a function that converts an I/O error into a failure, with `what` as context.
     pub(crate) fn io(what: impl fmt::Display) -> impl FnOnce(std::io::Error) -> Self {
         move |error| Self(format!("{what}: {error}"))
     }

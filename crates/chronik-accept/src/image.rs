@@ -1,11 +1,12 @@
-//! A file system in a file, and power cuts on it.
+//! A file system in an image file, for simulating power cuts.
 //!
 //! ```text
 //! image ─ mount ─► folder        cut: copy of the image ─ mount ─► the same folder
 //! ```
-//! What was not synced is in the page cache of the mounted file system and not in the image: a copy
-//! of the image has what a disk would have after a power cut. The kernel's own commits are 600 s
-//! apart, so nothing is on the image by luck. The copy takes a while: nobody may write meanwhile.
+//! Unsynced data is in the page cache of the mounted file system and not in the image, so a copy of
+//! the image holds what a disk would hold after a power cut. The kernel's periodic journal commits are
+//! 600 s apart, so no data reaches the image by luck. Copying takes a while, and no process may write
+//! to the file system meanwhile.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,7 +26,7 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    /// Makes and mounts an empty file system below `work`.
+    /// Creates and mounts an empty file system below `work`.
     pub(crate) fn create(work: &Path) -> Result<Self, Failure> {
         let image = Self {
             folder: work.join("mounted"),
@@ -42,7 +43,7 @@ impl Image {
         Ok(image)
     }
 
-    /// Where it is mounted.
+    /// The mount point.
     pub(crate) fn folder(&self) -> &Path {
         &self.folder
     }
@@ -53,14 +54,14 @@ impl Image {
         tools::run(mount.arg(&self.image).arg(&self.folder)).map(drop)
     }
 
-    /// Copies the image as it is now. Whoever writes to the file system has to stand still.
+    /// Copies the image as it is now. Every process that writes to the file system must be paused meanwhile.
     pub(crate) fn copy(&self) -> Result<(), Failure> {
         let mut copy = Command::new("cp");
         copy.arg("--sparse=always");
         tools::run(copy.arg(&self.image).arg(&self.next)).map(drop)
     }
 
-    /// Puts the copy in the place of the image. Nobody may use the file system any more.
+    /// Replaces the image with the copy and mounts it. No process may still be using the file system.
     pub(crate) fn go_on_from_the_copy(&self) -> Result<(), Failure> {
         tools::run(Command::new("umount").arg(&self.folder))?;
         std::fs::rename(&self.next, &self.image).map_err(Failure::io("the copy"))?;
@@ -70,7 +71,7 @@ impl Image {
 
 impl Drop for Image {
     fn drop(&mut self) {
-        // It may not be mounted, when mounting is what failed.
+        // The image may not be mounted, because mounting may be the step that failed.
         if tools::run(Command::new("umount").arg(&self.folder)).is_err() {
             let _ = tools::run(Command::new("umount").arg("-l").arg(&self.folder));
         }

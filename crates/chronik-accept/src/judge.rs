@@ -1,4 +1,4 @@
-//! After a load: everything is read, and the checker says what was broken.
+//! The final check after a load: reads every record back, and runs the history checker to find violations.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,26 +11,26 @@ use chronik_verify::{Reader, Workload, Writer, check};
 use crate::Failure;
 use crate::load::connect;
 
-/// The processes of the judge, beside those of the load.
+/// The history's process numbers for the final check. They differ from those of the load's clients.
 const LAST_WRITER: u32 = 31;
 const LAST_READER: u32 = 32;
 const ASKER: u32 = 33;
 
-/// What a run came to.
+/// The result of checking a run's history.
 #[derive(Debug, Default)]
 pub(crate) struct Judgement {
     /// Records whose send was acknowledged.
     pub(crate) acknowledged: usize,
-    /// Records of which their client does not know whether they were written, or knows that not.
+    /// Records whose send failed or has an unknown outcome.
     pub(crate) unacknowledged: usize,
     /// Records in the log at the end.
     pub(crate) stored: u64,
-    /// What was promised and not kept.
+    /// The violated guarantees, each as a message.
     pub(crate) broken: Vec<String>,
 }
 
 impl Judgement {
-    /// In words.
+    /// Describes the result in one line.
     pub(crate) fn summary(&self) -> String {
         let Self {
             acknowledged,
@@ -47,8 +47,8 @@ impl Judgement {
     }
 }
 
-/// Writes once to every partition, reads all of them to their ends, and checks the whole history.
-/// The history of a broken run is kept in `keep`.
+/// Writes one record to every partition, reads all partitions to their ends, and checks the whole history. If there are
+/// violations, the history is written to the file `keep`.
 pub(crate) async fn judge(
     kafka: &str,
     workload: &Workload,
@@ -110,7 +110,7 @@ async fn write_once(kafka: &str, workload: &Workload) -> Result<(), Failure> {
     };
     for (number, partition) in (0..).zip(workload.partitions()) {
         let result = workload.send(&producer, writer, partition, number).await;
-        // The history has the result.
+        // The result can be ignored here, because it is recorded in the history.
         let _ = result.await;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Command lines for Apache Kafka. `xtask` knows where its jars are, and formats its directories.
+//! Command lines for Apache Kafka. `xtask` locates Kafka's jars and formats its data directories.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,8 +9,8 @@ use crate::{Failure, Setup, tools};
 const HEAP: &str = "1g";
 const RECORD_BYTES: &str = "1024";
 
-/// Formats one combined broker and controller per host in a folder, and returns their command
-/// lines. Each uses two ports, counting up from `first_port`; `properties` are `KEY=VALUE`.
+/// Formats one combined broker and controller per host in a folder, and returns their command lines. Each node uses two
+/// ports, counting up from `first_port`. Each of `properties` has the form `KEY=VALUE`.
 pub(crate) fn commands(
     setup: &Setup,
     folder: &Path,
@@ -33,7 +33,8 @@ pub(crate) fn commands(
     words.map_err(|e| Failure::new(format!("no command to start Kafka: {e}: {output}")))
 }
 
-/// Writes records of 1 KiB with `kafka-producer-perf-test` and its defaults, and returns its MB/s. `runner` is `xtask`.
+/// Writes records of 1 KiB with `kafka-producer-perf-test` and its defaults, and returns its MB/s. `runner` is the path
+/// of `xtask`.
 pub(crate) fn perf_test(
     runner: &Path,
     at: &str,

@@ -6,7 +6,7 @@ use chronik_testkit::stats::percentile;
 
 use crate::Failure;
 
-/// What was measured, shortest first; never empty.
+/// The measured times, shortest first. Never empty.
 #[derive(Clone, Debug)]
 pub(crate) struct Latencies(Vec<Duration>);
 
@@ -19,7 +19,7 @@ impl Latencies {
         }
     }
 
-    /// The percentile that is judged, the median and the longest, in words.
+    /// Formats the given percentile, the median and the maximum.
     pub(crate) fn told(&self, percent: usize) -> String {
         let at = |percent| format!("{:.1} ms", self.percentile(percent).as_secs_f64() * 1e3);
         let median = match percent {
@@ -29,7 +29,7 @@ impl Latencies {
         format!("{}{median}, worst {}", at(percent), at(100))
     }
 
-    /// What this many of a hundred are not longer than.
+    /// Returns the time that `percent` percent of the measurements do not exceed.
     pub(crate) fn percentile(&self, percent: usize) -> Duration {
         percentile(&self.0, percent as f64).expect("`new` rejects an empty list")
     }

@@ -1,13 +1,12 @@
-//! Acceptance runs: what a node must reach, measured from outside on the built binary.
+//! Acceptance runs: the targets that a node must reach, measured from outside on the built binary.
 //!
-//! Each part is a function from a [`Setup`] and a [`Size`] to an [`Outcome`]: rows of what was
-//! measured beside what was wanted. The long form has the full counts and is judged as the page
-//! says; the short form runs the same code in seconds, for `cargo xtask verify --full`, and fails on a
-//! time only beyond [`SLACK`] times its target. What a history must show is never relaxed.
+//! Each part is a function from a [`Setup`] and a [`Size`] to an [`Outcome`], whose rows list measurements next to
+//! their targets. The long form uses the full counts and the targets stated on the results page. The short form runs
+//! the same code in seconds, for `cargo xtask verify --full`, and fails on a time only if it exceeds [`SLACK`] times
+//! its target. The checks of a history are never relaxed.
 //!
-//! A part starts its own nodes on directories of its own, speaks to them over sockets and reads
-//! what the kernel says about them. Absent: nothing of the server is linked in, and nothing here
-//! knows how a node keeps its promises.
+//! A part starts its own nodes in its own directories, talks to them over sockets and reads the kernel's statistics
+//! about them. Absent: no server code is linked in, and nothing here depends on how a node implements its guarantees.
 
 mod bench;
 mod capped_volume;

@@ -1,5 +1,5 @@
-//! What a client of others sees while nodes come and go: the program around librdkafka in
-//! `tests/clients/rdkafka`, with that library's own ways to reconnect and to try again.
+//! Drives the librdkafka program in `tests/clients/rdkafka`, to measure what a third-party client sees while nodes stop
+//! and start. The program uses librdkafka's own reconnection and retry logic.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -12,19 +12,19 @@ use tokio::sync::watch;
 
 use crate::{Failure, Setup, tools};
 
-/// How long acknowledgements may stay away before the run has failed.
+/// How long a wait for acknowledgements may take before the run fails.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The program.
+/// The librdkafka client program.
 #[derive(Clone, Debug)]
 pub(crate) struct Librdkafka {
     program: PathBuf,
-    /// What it complains about, lost connections too.
+    /// The file that receives the program's error output, including reports of lost connections.
     log: PathBuf,
 }
 
 impl Librdkafka {
-    /// If this machine has it.
+    /// Returns `None` if the program is not built on this machine.
     pub(crate) fn of(setup: &Setup) -> Option<Self> {
         Some(Self {
             program: setup.librdkafka.clone()?,
@@ -32,7 +32,7 @@ impl Librdkafka {
         })
     }
 
-    /// Runs one of its commands to the end; what it printed.
+    /// Runs one of the program's commands to completion, and parses its output as JSON.
     pub(crate) fn run<T: for<'a> Deserialize<'a>>(&self, words: &[&str]) -> Result<T, Failure> {
         let said = tools::run(Command::new(&self.program).args(words))?;
         let read = serde_json::from_str(&said);
@@ -64,12 +64,12 @@ pub(crate) struct Acknowledged {
     pub(crate) at: Instant,
 }
 
-/// What became of a sender's records so far.
+/// The delivery results of a sender's records so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Heard {
-    /// In the order in which it came.
+    /// The acknowledged records, in the order in which the acknowledgements arrived.
     pub(crate) acknowledged: Vec<Acknowledged>,
-    /// Number and reason.
+    /// The record number and the reason of each failed delivery.
     pub(crate) failed: Vec<(u64, String)>,
     ended: bool,
 }
@@ -83,8 +83,8 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    /// Sends a record of 12 bytes every 5 ms to one partition; `stream` is in its records. Further
-    /// options are the program's.
+    /// Starts sending a record of 12 bytes every 5 ms to one partition. `stream` identifies the sender in its records,
+    /// and `extra_args` are passed on to the program.
     pub(crate) fn start(
         program: &Librdkafka,
         bootstrap: &str,
@@ -120,17 +120,17 @@ impl Sender {
         })
     }
 
-    /// Waits until so many more records are acknowledged.
+    /// Waits until `more` further records are acknowledged.
     pub(crate) async fn progress(&mut self, more: usize) -> Result<(), Failure> {
         self.reach(self.acknowledged() + more).await
     }
 
-    /// The records that are acknowledged so far.
+    /// The number of records acknowledged so far.
     pub(crate) fn acknowledged(&self) -> usize {
         self.heard.borrow().acknowledged.len()
     }
 
-    /// Waits until so many records are acknowledged in all.
+    /// Waits until `wanted` records are acknowledged in total.
     pub(crate) async fn reach(&mut self, wanted: usize) -> Result<(), Failure> {
         let enough = |heard: &Heard| heard.ended || heard.acknowledged.len() >= wanted;
         let reached = self.until(enough).await?;
@@ -140,7 +140,7 @@ impl Sender {
         }
     }
 
-    /// Whether it still sent when this became true.
+    /// Waits until `holds` is true. Returns whether the sender was still running at that point.
     async fn until(&mut self, holds: impl FnMut(&Heard) -> bool) -> Result<bool, Failure> {
         let reached = tokio::time::timeout(PATIENCE, self.heard.wait_for(holds)).await;
         match reached {
@@ -151,7 +151,7 @@ impl Sender {
         }
     }
 
-    /// Sends no more, and waits until every record has its result.
+    /// Stops sending, and waits until every record has its result.
     pub(crate) async fn finish(mut self) -> Result<Heard, Failure> {
         drop(self.stdin.take());
         self.until(|heard| heard.ended).await?;
@@ -171,7 +171,7 @@ impl Drop for Sender {
 }
 
 impl Heard {
-    /// `acked NUMBER OFFSET SENT ACKED` with times in microseconds, or `failed NUMBER REASON`.
+    /// Parses one output line: `acked NUMBER OFFSET SENT ACKED` with times in microseconds, or `failed NUMBER REASON`.
     fn take(&mut self, began: Instant, line: &str) {
         let words: Vec<&str> = line.splitn(5, ' ').collect();
         let number = |at: usize| words.get(at).and_then(|word| word.parse().ok());
@@ -189,7 +189,7 @@ impl Heard {
         }
     }
 
-    /// The longest time between two acknowledgements of which the second came in between.
+    /// The longest time between two consecutive acknowledgements, among the gaps that end between `from` and `to`.
     pub(crate) fn gap(&self, from: Instant, to: Instant) -> Duration {
         let pairs = self.acknowledged.windows(2);
         let within = pairs.filter(|pair| from <= pair[1].at && pair[1].at <= to);
@@ -197,7 +197,7 @@ impl Heard {
         gaps.max().unwrap_or_default()
     }
 
-    /// The latencies of the records that were sent in between.
+    /// The latencies of the records that were sent between `from` and `to`.
     pub(crate) fn latencies(&self, from: Instant, to: Instant) -> Vec<Duration> {
         let all = self.acknowledged.iter();
         let within = all.filter(|record| (from..to).contains(&record.sent));
@@ -215,21 +215,21 @@ pub(crate) struct Follower {
     lines: Lines,
 }
 
-/// What it came to.
+/// The result that a group consumer reports when it finishes.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 pub(crate) struct Followed {
-    /// Different records.
+    /// The number of distinct records read.
     pub(crate) records: usize,
-    /// All records, with those that it read again after it rejoined its group.
+    /// The number of records read, including those read again after the consumer rejoined its group.
     pub(crate) polled: usize,
-    /// How often it was told of lost connections, which librdkafka makes anew by itself.
+    /// How often librdkafka reported a lost connection. It reconnects by itself.
     pub(crate) disconnects: usize,
-    /// What else a program would have been told.
+    /// The other errors that librdkafka reported to the application.
     pub(crate) errors: Vec<String>,
 }
 
 impl Follower {
-    /// Starts it, and returns when it has read something.
+    /// Starts the consumer, and waits until it has read a record.
     pub(crate) fn start(
         program: &Librdkafka,
         bootstrap: &str,
@@ -249,7 +249,7 @@ impl Follower {
         }
     }
 
-    /// Lets it read until it has seen so many different records, or gives up.
+    /// Lets the consumer read until it has seen `records` distinct records or gives up.
     pub(crate) fn finish(mut self, records: usize) -> Result<Followed, Failure> {
         writeln!(self.stdin, "{records}").map_err(Failure::io("a follower"))?;
         let line = self.lines.next().unwrap_or_default();

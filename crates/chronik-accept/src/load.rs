@@ -1,8 +1,9 @@
 //! Idempotent producers and a reader that keep running while nodes are stopped and restarted.
 //!
-//! The producers keep up to five batches per partition in flight. They resend what is in doubt when
-//! a node dies, so every record ends up acknowledged, and none may be stored twice. These are the clients
-//! of `chronik verify`: the history checker needs every operation, which those of `chronik bench` do not record.
+//! The producers keep up to five batches per partition in flight. When a node dies they resend the batches whose
+//! outcome is unknown, so every record ends up acknowledged, and none may be stored twice. The clients come from
+//! `chronik verify`, because the history checker needs every operation and the clients of `chronik bench` do not record
+//! them.
 
 use std::time::Duration;
 
@@ -63,7 +64,7 @@ impl Load {
                 value_bytes_max: VALUE_BYTES_MAX,
             };
             let writing = workload.clone().write(producer, writer, stop.subscribe());
-            // The history has the records that failed.
+            // The returned errors can be dropped, because the history records the failed sends.
             tasks.spawn(async move { drop(writing.await) });
         }
         let client = connect(kafka).await?;
@@ -118,7 +119,7 @@ pub(crate) async fn connect(kafka: &str) -> Result<Client, Failure> {
     Ok(Client::connect_with(&bootstrap, options).await?)
 }
 
-/// Small batches and a small buffer: many requests are in flight when the node dies.
+/// Uses small batches and a small buffer, so that many requests are in flight when the node dies.
 fn options() -> ProducerOptions {
     ProducerOptions {
         batch_bytes: 4 << 10,

@@ -1,4 +1,4 @@
-//! The machine a run was made on, as figures need it beside them.
+//! Describes the machine of a run, so that the figures can be reported with their context.
 
 use std::io::Write;
 use std::path::Path;
@@ -10,16 +10,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Failure, tools};
 
-/// Appends that the disk's figure is made of.
+/// The number of synced appends that the disk's latency is measured over.
 const SYNCS: usize = 1000;
 const APPEND_BYTES: usize = 4096;
 
-/// What the figures depend on.
+/// The properties of a machine that affect the measured figures.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Machine {
-    /// The day, in UTC.
+    /// The date of the run, in UTC.
     pub date: String,
-    /// Cores that may be used.
+    /// The number of cores that this process may use.
     pub cores: usize,
     /// The processor's model.
     pub processor: String,
@@ -27,18 +27,18 @@ pub struct Machine {
     pub memory_mib: u64,
     /// The kernel's release.
     pub kernel: String,
-    /// The kind of file system that the runs are on.
+    /// The type of the file system that the runs use.
     pub filesystem: String,
-    /// Files that a process may have open.
+    /// The maximum number of files that a process may have open.
     pub open_files: u64,
-    /// `fdatasync` after an append of 4 KiB: the median, in microseconds.
+    /// The median time of `fdatasync` after an append of 4 KiB, in microseconds.
     pub sync_p50_micros: u64,
-    /// The same: 99 of 100 are faster.
+    /// The 99th percentile time of `fdatasync` after an append of 4 KiB, in microseconds.
     pub sync_p99_micros: u64,
 }
 
 impl Machine {
-    /// Describes this machine; the disk is the one `work` is on.
+    /// Describes this machine, and measures the disk that holds `work`.
     pub fn describe(work: &Path) -> Result<Self, Failure> {
         std::fs::create_dir_all(work).map_err(Failure::io(work.display()))?;
         let (p50, p99) = time_syncs(work)?;
@@ -70,8 +70,8 @@ impl Machine {
     }
 }
 
-/// The kind of the file system that a place is on: of the longest mount point above it, and of the
-/// last one there.
+/// Returns the type of the file system that holds `location`. The longest mount point above it decides, and if it has
+/// several mounts, the last one does.
 fn filesystem_of(place: &Path, mounts: &str) -> Option<String> {
     let above = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
@@ -87,7 +87,7 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Appends and syncs, one after the other; gives the median and the 99th percentile.
+/// Times a series of appends, each followed by `fdatasync`. Returns the median and the 99th percentile of the syncs.
 fn time_syncs(work: &Path) -> Result<(Duration, Duration), Failure> {
     let mut file = tempfile::tempfile_in(work).map_err(Failure::io(work.display()))?;
     let block = [0x5a; APPEND_BYTES];

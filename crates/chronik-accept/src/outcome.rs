@@ -1,45 +1,45 @@
-//! What a part found out, in a form that can be stored.
+//! The results of a part, in a form that can be stored.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Failure, Setup, Size};
 
-/// What a row says about its target.
+/// Whether a row met its target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// Reached.
+    /// The target was reached.
     Met,
-    /// Not reached.
+    /// The target was not reached.
     Missed,
-    /// Nothing was wanted: a figure for orientation.
+    /// The row has no target, and is only informational.
     Figure,
-    /// Could not be tried on this machine.
+    /// The measurement could not run on this machine.
     Skipped,
 }
 
-/// One line of the table.
+/// One row of the results table.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Row {
     /// What was measured.
     pub what: String,
-    /// What was wanted, in words; empty for a figure.
+    /// The target, in words. Empty for an informational row.
     pub target: String,
-    /// What was found, with its unit.
+    /// The measured value, with its unit.
     pub measured: String,
-    /// Whether that is enough.
+    /// Whether the measured value meets the target.
     pub verdict: Verdict,
 }
 
 /// The rows of one part.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Outcome {
-    /// In the order of the page.
+    /// The rows, in the order in which the results page shows them.
     pub rows: Vec<Row>,
 }
 
 impl Outcome {
-    /// Adds a row that is judged.
+    /// Adds a row that has a target. `met` says whether the target was reached.
     pub(crate) fn judge(
         &mut self,
         what: impl Into<String>,
@@ -51,12 +51,13 @@ impl Outcome {
         self.push(what.into(), target.into(), measured.into(), verdict);
     }
 
-    /// Adds a row that only tells.
+    /// Adds an informational row, which has no target.
     pub(crate) fn figure(&mut self, what: impl Into<String>, measured: impl Into<String>) {
         self.push(what.into(), String::new(), measured.into(), Verdict::Figure);
     }
 
-    /// Adds a row for what this machine cannot do; where everything has to run that is a failure.
+    /// Adds a row for a measurement that this machine cannot run. In strict mode, where everything must run, returns a
+    /// failure instead.
     pub(crate) fn skip(&mut self, setup: &Setup, what: &str, reason: &str) -> Result<(), Failure> {
         if setup.strict {
             return Err(Failure::new(format!("{what}: {reason}")));
@@ -75,14 +76,15 @@ impl Outcome {
         });
     }
 
-    /// Says why the figures may not be published, if there is a reason.
+    /// Adds a row that says why the figures must not be published, unless `reasons` is empty.
     pub(crate) fn disclaim(&mut self, reasons: &[&str]) {
         if !reasons.is_empty() {
             self.figure("**no claim**", reasons.join("; "));
         }
     }
 
-    /// A debug build beside a cold JVM says nothing about a ratio.
+    /// In the short form, makes the rows informational, because a ratio between a debug build and a cold JVM is
+    /// meaningless.
     pub(crate) fn unjudged_if_short(mut self, size: Size) -> Self {
         for row in self
             .rows
@@ -99,7 +101,7 @@ impl Outcome {
         self.rows.iter().all(|row| row.verdict != Verdict::Missed)
     }
 
-    /// Whether something could not be tried.
+    /// Whether any measurement was skipped.
     pub fn has_skips(&self) -> bool {
         self.rows.iter().any(|row| row.verdict == Verdict::Skipped)
     }

@@ -1,8 +1,9 @@
-//! Memory full of pages that may go at no cost, as on a machine that has run for a while.
+//! Fills memory with clean page cache, which the kernel can reclaim at no cost, as on a machine that has run for a
+//! while.
 //!
-//! The first touch of a free page costs more on a virtual machine than the rest of a produce. The
-//! pages are those of a sparse file, which has no blocks on the disk. It is read on from where the
-//! last reading stopped: what was read once may be in memory still, and would take up nothing.
+//! On a virtual machine, the first touch of a free page costs more than the rest of a produce. The filler pages come
+//! from a sparse file, which has no blocks on the disk. Each fill continues where the last one stopped, because pages
+//! that were read before may still be cached, and reading them again would use no more memory.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -11,11 +12,11 @@ use std::time::Duration;
 
 use crate::Failure;
 
-/// Free memory that is left; the kernel keeps some of it for itself.
+/// Filling stops once this little memory is free, because the kernel keeps some free memory for itself.
 const FREE_KIB_MAX: u64 = 768 << 10;
-/// What is read between two looks at how much is free.
+/// The number of bytes read between two checks of the free memory.
 const LOOK: usize = 64 << 20;
-/// More than any memory.
+/// The length of the sparse file, which exceeds the memory of any machine.
 const LENGTH: u64 = 1 << 42;
 
 #[derive(Debug)]
@@ -32,13 +33,13 @@ impl PageCache {
         }
     }
 
-    /// Reads until little memory is free, at most as much as there is memory.
+    /// Reads the file until little memory is free, but reads no more than the size of the machine's memory.
     pub(crate) fn fill(&mut self) -> Result<(), Failure> {
         self.read_on().map_err(Failure::io(self.path.display()))
     }
 
-    /// Whether the machine leaves a filled cache alone for 30 s. Some virtual machines hand the memory back to
-    /// their host, and their disk stalls meanwhile (`docs/performance.md`). The file is gone afterwards.
+    /// Whether a filled page cache stays full for 30 s. Some virtual machines hand the memory back to their host, and
+    /// their disk stalls meanwhile (`docs/performance.md`). Removes the filler file afterwards.
     pub(crate) fn stays_full(mut self) -> Result<bool, Failure> {
         self.fill()?;
         let stays = (0..30).all(|_| {

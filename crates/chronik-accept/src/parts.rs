@@ -1,4 +1,4 @@
-//! The runs and their parts, each a function from a set-up to an outcome.
+//! The acceptance runs and their parts. Each part is a function from a [`Setup`] to an [`Outcome`].
 
 mod aged;
 mod background;
@@ -26,18 +26,18 @@ use chronik_testkit::stats::median;
 
 use crate::{Failure, Outcome, Setup, Size};
 
-/// Parts that share a page.
+/// An acceptance run: a group of parts that share a results page.
 #[derive(Debug)]
 pub struct Run {
-    /// What it is asked for by, and its page's name.
+    /// The run's name on the command line, which is also the name of its results page.
     pub name: &'static str,
-    /// What is accepted: the title of the page goes on with it.
+    /// What the run tests. The text completes the title of the results page.
     pub of: &'static str,
-    /// Paragraphs before the table: how it was measured, where the rows do not say it.
+    /// Paragraphs that precede the table, and explain how it was measured where the rows do not.
     pub notes: &'static str,
-    /// The parts that `--quick` runs unless others are named; none if the run has no such form.
+    /// The parts that `--quick` runs unless others are named. Empty if the run has no quick form.
     pub quick: &'static [&'static str],
-    /// In the order of the page.
+    /// The parts, in the order in which the results page shows them.
     pub parts: &'static [Part],
 }
 
@@ -101,14 +101,14 @@ pub const RUNS: &[Run] = &[
     },
 ];
 
-/// One part.
+/// One part of an acceptance run, which can also be run alone.
 #[derive(Debug)]
 pub struct Part {
-    /// What it is asked for by.
+    /// The part's name on the command line.
     pub name: &'static str,
-    /// What it is about.
+    /// A one-line description of what the part measures.
     pub about: &'static str,
-    /// Runs it.
+    /// Runs the part.
     pub run: fn(&Setup, Size) -> Result<Outcome, Failure>,
 }
 
@@ -188,16 +188,16 @@ const STORAGE: &[Part] = &[
     },
 ];
 
-/// The median of the rounds that others are measured against, without those that a pause of the machine
-/// has made ten times the best: against these anything would pass.
+/// Returns the median of the baseline rounds. Rounds that took more than ten times as long as the best are left out:
+/// they come from a pause of the machine, and any result would pass against them.
 fn baseline(rounds: &[Duration]) -> Duration {
     let best = rounds.iter().min().copied().unwrap_or_default();
     let calm = rounds.iter().copied().filter(|round| *round <= best * 10);
     median(&mut calm.collect::<Vec<_>>())
 }
 
-/// Which kind each run of a comparison is: A B, then B A, and so on, so that what drifts hits all
-/// alike.
+/// Returns the order in which a comparison runs its variants: A B, then B A, and so on, so that any drift affects all
+/// variants equally.
 fn interleaved(kinds: usize, rounds: usize) -> impl Iterator<Item = usize> {
     (0..rounds).flat_map(move |round| {
         let turn = move |kind| {
@@ -211,14 +211,14 @@ fn interleaved(kinds: usize, rounds: usize) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Whether a latency is at most so many times another. On the busy machine of the short form a few
-/// milliseconds are nobody's fault: there the other counts as 20 ms at least.
+/// Whether the latency `long` is at most `times_max` times `short`. In the short form, `short` counts as at least 20
+/// ms, because a few milliseconds are noise on a busy machine.
 fn is_within(size: Size, long: Duration, times_max: u32, short: Duration) -> bool {
     let noise = size.pick(Duration::ZERO, Duration::from_millis(20));
     long <= size.bound(short.max(noise) * times_max)
 }
 
-/// How many times as long as the other.
+/// The ratio of `long` to `short`.
 fn times(long: Duration, short: Duration) -> f64 {
     long.as_secs_f64() / short.as_secs_f64()
 }

@@ -1,7 +1,7 @@
 //! A timer with the precision of the operating system.
 //!
-//! tokio's timers fire up to two milliseconds late, which an open loop would count as the broker's
-//! latency. An alarm therefore sleeps in a thread of its own.
+//! tokio's timers fire up to two milliseconds late, which an open-loop benchmark would count as the broker's latency.
+//! An alarm therefore sleeps in a thread of its own.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use tokio::sync::Notify;
 
-/// Wakes one task. Its thread ends when it is dropped.
+/// A timer that wakes one task. Dropping the alarm ends its thread.
 #[derive(Debug)]
 pub(crate) struct Alarm {
     deadlines: Sender<Instant>,
@@ -31,14 +31,15 @@ impl Alarm {
         })
     }
 
-    /// Waits until the deadline, or an earlier one of a cancelled call. `None` waits forever.
+    /// Waits until `deadline`, or until an earlier deadline that a cancelled call left pending. With `None`, waits
+    /// forever.
     pub(crate) async fn wait(&mut self, deadline: Option<Instant>) {
         let Some(deadline) = deadline else {
             return std::future::pending().await;
         };
         if self.pending.is_none_or(|pending| deadline < pending) {
             self.pending = Some(deadline);
-            // The thread runs until this sender is dropped.
+            // The send cannot fail, because the thread runs until this sender is dropped.
             let _ = self.deadlines.send(deadline);
         }
         self.notify.notified().await;

@@ -1,8 +1,8 @@
 //! One consumer: a task that fetches its partitions from offset 0 and checks every record.
 //!
-//! It keeps one Fetch in flight per broker, and sends the next before it checks the records of the
-//! last. It reads until the end offsets, which a run sets once its producers have finished.
-//! Corrupt batches and missing offsets are counted or skipped, never fatal.
+//! The consumer keeps one Fetch in flight per broker, and sends the next Fetch before it checks the records of the
+//! previous one. It reads up to the end offsets, which a run sets once its producers have finished. Corrupt batches and
+//! missing offsets are counted or skipped, never fatal.
 
 use std::sync::Arc;
 
@@ -21,9 +21,9 @@ use crate::payload::Payloads;
 use crate::router::Router;
 use crate::run::Context;
 
-/// The last version that identifies a topic by its name.
+/// The last Fetch version that identifies a topic by its name.
 const VERSION_MAX: i16 = 12;
-/// A partition that moves to a broker waits this long at most behind an idle Fetch.
+/// Bounds how long a partition that moves to another broker waits for an idle Fetch on that broker to return.
 const MAX_WAIT_MS: i32 = 100;
 /// The defaults of Kafka's Java client.
 const MAX_BYTES: i32 = 50 << 20;
@@ -57,9 +57,10 @@ struct Cursor {
 pub(crate) struct Consumer {
     context: Arc<Context>,
     router: Router<Fetched>,
-    /// Its partitions; rotated, so that a full response does not always leave out the same ones.
+    /// The consumer's partitions. The list is rotated, so that a full response does not always leave out the same
+    /// partitions.
     assigned: Vec<usize>,
-    /// By partition.
+    /// The cursors, indexed by partition.
     cursors: Vec<Cursor>,
     tally: Tally,
     last_progress_ns: u64,
@@ -67,7 +68,7 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
-    /// Connects the consumer with this id, from 0, to the leaders.
+    /// Connects a consumer to the partition leaders. Consumer ids start at 0.
     pub(crate) async fn connect(context: Arc<Context>, id: u32) -> Result<Self, String> {
         let (options, target) = (&context.options, &context.target);
         Ok(Self {
@@ -83,7 +84,7 @@ impl Consumer {
         })
     }
 
-    /// Starts at these offsets, by partition, instead of at 0.
+    /// Makes the consumer start at `offsets`, which is indexed by partition, instead of at 0.
     pub(crate) fn seek(&mut self, offsets: &[i64]) {
         for (cursor, offset) in self.cursors.iter_mut().zip(offsets) {
             cursor.position = *offset;
@@ -238,14 +239,14 @@ impl Consumer {
         Ok(())
     }
 
-    /// Takes the whole batches; the broker may have cut off the last one.
+    /// Splits `records` into complete batches. The broker may have truncated the last batch.
     fn split(&mut self, partition: usize, records: &Bytes, batches: &mut Vec<(usize, Bytes)>) {
         let position = &mut self.cursors[partition].position;
         let before = *position;
         for batch in BatchIter::new(records) {
             let Ok((start, header)) = batch else {
-                // The next Fetch starts at this batch. Its extent is unknown, so it is then skipped
-                // offset by offset.
+                // The next Fetch starts at this unparsable batch. Its length is unknown, so the consumer then skips it
+                // one offset at a time.
                 if *position == before {
                     self.tally.corrupt(1);
                     *position += 1;
@@ -391,7 +392,7 @@ mod tests {
         };
         let mut batch = builder.build().unwrap().to_vec();
         assert_eq!(count(&batch), (3, 0, 0));
-        // A byte of the base timestamp, which only the CRC covers.
+        // Corrupts a byte of the base timestamp, which only the CRC covers.
         batch[30] ^= 1;
         assert_eq!(count(&batch), (3, 3, 3));
     }

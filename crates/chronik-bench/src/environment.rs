@@ -1,7 +1,7 @@
 //! Describes the broker, the topic and the client's machine for a result.
 //!
-//! The Kafka protocol does not carry a broker's release. It is derived from the features that the
-//! broker supports: `metadata.version` for Kafka, `chronik.version` for Chronik.
+//! The Kafka protocol does not carry a broker's release, so the release is derived from the features that the broker
+//! supports: `metadata.version` for Kafka, `chronik.version` for Chronik.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,8 @@ pub(crate) async fn broker(target: &Target, topic: &TemporaryTopic) -> Result<Br
     let cluster = target.client.cluster();
     let mut versions: Vec<String> = Vec::new();
     for broker in cluster.brokers.values() {
-        // The run may go on without a broker that leads none of its partitions.
+        // An unreachable broker is skipped, because the run can work without a broker that leads none of its
+        // partitions.
         let Ok(connection) = open_connection(&broker.addr, &target.connection).await else {
             continue;
         };

@@ -12,7 +12,7 @@ use crate::router::Target;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What happens during a `failover` run. It concerns the broker that leads the most partitions.
+/// The fault that a `failover` run injects. It targets the broker that leads the most partitions.
 #[derive(Debug)]
 pub enum Fault<'a> {
     /// Runs `sh -c COMMAND` with `BENCH_TOPIC`, `BENCH_LEADER_ID` and `BENCH_LEADER_ADDRESS`.
@@ -22,7 +22,7 @@ pub enum Fault<'a> {
 }
 
 impl Fault<'_> {
-    /// Causes the fault and waits for a command to exit; returns what was done.
+    /// Injects the fault and, for a command, waits until it exits. Returns a description of the fault.
     pub(crate) async fn inject(self, target: &Target) -> Result<String, String> {
         let (leader, address) = busiest_leader(target).await?;
         let command = match self {
@@ -38,7 +38,7 @@ impl Fault<'_> {
             .env("BENCH_LEADER_ID", leader.to_string())
             .env("BENCH_LEADER_ADDRESS", address)
             .stdin(Stdio::null())
-            // Standard output is for the result.
+            // The command's output goes to standard error, because standard output is reserved for the result.
             .stdout(std::io::stderr())
             .spawn();
         let failed = |error| format!("cannot run --command: {error}");
@@ -70,13 +70,13 @@ async fn busiest_leader(target: &Target) -> Result<(NodeId, String), String> {
     found.ok_or_else(|| "the topic has no leader before the fault".to_owned())
 }
 
-/// A child process that does not outlive its owner.
+/// A child process that is killed when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct KillOnDrop(pub(crate) Child);
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        // Both fail only if the process has been reaped already.
+        // `kill` and `wait` fail only if the process has already been reaped.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

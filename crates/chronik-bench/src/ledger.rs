@@ -13,7 +13,7 @@ use crate::report::ReadBack;
 pub(crate) struct Numbers(Vec<Range<u64>>);
 
 impl Numbers {
-    /// Adds a range; returns how many of its numbers were already there.
+    /// Adds a range, and returns how many of its numbers were already in the set.
     pub(crate) fn insert(&mut self, new: Range<u64>) -> u64 {
         if let Some(last) = self.0.last_mut().filter(|last| last.end == new.start) {
             last.end = new.end;
@@ -76,13 +76,13 @@ impl Tally {
         self.read += 1;
     }
 
-    /// Counts records that are not as they were sent.
+    /// Counts records whose content differs from what was sent.
     pub(crate) fn corrupt(&mut self, records: u64) {
         self.corrupt += records;
         self.read += records;
     }
 
-    /// Adds the tally of a consumer of other partitions.
+    /// Adds the tally of another consumer, which must have read different partitions.
     pub(crate) fn merge(&mut self, other: Self) {
         self.seen.extend(other.seen);
         self.read += other.read;
@@ -91,12 +91,12 @@ impl Tally {
         self.reordered += other.reordered;
     }
 
-    /// The records that were read, without repetitions.
+    /// The number of records read, not counting duplicates.
     pub(crate) fn distinct(&self) -> u64 {
         self.read - self.duplicated
     }
 
-    /// The records that came after a later one of their stream.
+    /// The number of records that were read after a later record of the same producer and partition.
     pub(crate) fn reordered(&self) -> u64 {
         self.reordered
     }

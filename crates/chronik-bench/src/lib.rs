@@ -4,9 +4,9 @@
 //! Options ─► producers ─► topic ─► consumers ─► read-back ─► Report ─► table, JSON, HTML
 //!               └─ acknowledged numbers ────────────┘
 //! ```
-//! Keeps: a fixed rate is open loop, so latency counts from the intended send time; every run reads
-//! its topic back and counts lost, duplicated and corrupt records. Producers and consumers work on
-//! whole batches and make no allocation or system call per record, except in the `txn` workload
+//! Invariants: a fixed rate is open loop, so latency counts from the intended send time; every run
+//! reads its topic back and counts lost, duplicated and corrupt records. Producers and consumers work
+//! on whole batches and make no allocation or system call per record, except in the `txn` workload
 //! and in a share group.
 //! Absent: consumer groups (consumers are assigned their partitions).
 

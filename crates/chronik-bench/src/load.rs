@@ -1,8 +1,8 @@
-//! The benchmark's clients as a library: a load on topics that the caller owns.
+//! The benchmark's clients as a library, to generate load on topics that the caller owns.
 //!
-//! Unlike [`crate::run()`], it may write to several topics that already have records, and reads back
-//! only on request, because the caller may restart the broker, or let it delete records, in between.
-//! Absent: progress, timelines and reports. Dropping a running load stops its clients.
+//! Unlike [`crate::run()`], a load may write to several topics that already have records. It reads them back only on
+//! request, because the caller may first restart the broker or let it delete records. Absent: progress, timelines and
+//! reports. Dropping a running load stops its clients.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,29 +25,30 @@ use crate::run::{
 pub struct Destination {
     /// The topic's name.
     pub topic: String,
-    /// Its number of partitions.
+    /// The topic's number of partitions.
     pub partitions: i32,
-    /// All producers of a load write at the same rate.
+    /// The number of producers that write to the topic. All producers of a load write at the same rate.
     pub producers: u32,
 }
 
 /// Clients that are connected and have not yet sent a record.
 pub struct Load {
-    /// One for each topic; never empty.
+    /// The context of each topic. Never empty.
     topics: Vec<Arc<Context>>,
     producers: Vec<Producer>,
-    /// For each topic; they start at its current end.
+    /// The consumers of each topic, which start at the topic's current end.
     consumers: Vec<Vec<Consumer>>,
-    /// The records of an earlier load.
+    /// The acknowledged records of an earlier load on the same topics.
     earlier: Streams,
 }
 
 /// The result of a load.
 #[derive(Debug)]
 pub struct Written {
-    /// Latency is from the intended send time to the acknowledgement.
+    /// The producers' measurement. Latency runs from the intended send time to the acknowledgement.
     pub produce: Measurement,
-    /// Latency is from the intended send time to the consumer, if the workload has consumers.
+    /// The consumers' measurement, if the workload has consumers. Latency runs from the intended send time until a
+    /// consumer receives the record.
     pub consume: Option<Measurement>,
     /// Batches that were sent again after a retriable error.
     pub retried_batches: u64,
@@ -67,7 +68,7 @@ pub struct Checker<'a> {
 pub struct Checked {
     /// What was acknowledged, read and lost.
     pub counts: ReadBack,
-    /// Records that were read after a later one of their producer and partition.
+    /// The number of records that were read after a later record of the same producer and partition.
     pub reordered: u64,
 }
 
@@ -114,8 +115,8 @@ impl Load {
         })
     }
 
-    /// Makes the read-back expect the records of an earlier load too, which had the same topics and
-    /// record size.
+    /// Makes the read-back also expect the records of an earlier load, which must have used the same topics and record
+    /// size.
     #[must_use]
     pub fn after(mut self, earlier: Written) -> Self {
         let writers = earlier.acknowledged.keys().map(|(_, writer)| writer + 1);
@@ -179,7 +180,7 @@ impl Written {
         Ok(Checked::new(&tally, &self.acknowledged))
     }
 
-    /// Begins a read-back by another client.
+    /// Returns a checker for records that the caller reads back with a different client.
     pub fn checker(&self) -> Checker<'_> {
         Checker {
             written: self,
@@ -197,7 +198,7 @@ impl Checker<'_> {
         }
     }
 
-    /// The result, once all records are read.
+    /// Returns the result. Call this once all records have been read.
     pub fn finish(self) -> Checked {
         Checked::new(&self.tally, &self.written.acknowledged)
     }
@@ -211,14 +212,15 @@ impl Checked {
         }
     }
 
-    /// Whether each acknowledged record was read once, intact and in order, and nothing else.
+    /// Whether each acknowledged record was read exactly once, intact and in order, and no other record was read.
     pub fn is_exact(&self) -> bool {
         let counts = &self.counts;
         counts.read == counts.acknowledged && counts.lost == 0 && self.reordered == 0
     }
 }
 
-/// One meter for all topics. Partitions with the same index share their longest gap.
+/// Creates one meter for all topics. Gaps are tracked by partition index, so partitions with the same index count as
+/// one.
 fn meter(topics: &[Arc<Context>], now_ns: u64, warmup: Duration) -> Arc<Meter> {
     let widest = topics.iter().max_by_key(|topic| topic.target.partitions);
     widest.expect("a load has a topic").meter(now_ns, warmup)

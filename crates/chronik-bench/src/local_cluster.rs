@@ -58,7 +58,8 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// A client that knows all nodes. A ready node may not have learned of the last one yet.
+    /// Returns a client that knows all nodes. This may take retries, because a ready node may not have learned of the
+    /// last node yet.
     pub async fn connect(&self, options: ClientOptions) -> Result<Client, String> {
         let deadline = Instant::now() + options.patience;
         while Instant::now() < deadline {
@@ -99,7 +100,7 @@ impl LocalCluster {
                 ])
                 .args(["--listen", &address, "--http", "127.0.0.1:0", "--data-dir"])
                 .arg(self.directory.join(format!("node-{id}")))
-                // The user's variables may configure a real node.
+                // The environment is cleared, because the user's variables may be meant for a real node.
                 .env_clear()
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
@@ -152,7 +153,7 @@ impl LocalCluster {
 impl Drop for LocalCluster {
     fn drop(&mut self) {
         self.nodes.clear();
-        // What cannot be removed stays in a directory whose name says where it came from.
+        // A failure is ignored, because the name of a leftover directory shows where it came from.
         let _ = std::fs::remove_dir_all(&self.directory);
     }
 }

@@ -1,7 +1,7 @@
 //! Throughput, latency and gaps of the producers or of the consumers of a run.
 //!
-//! A record belongs to the measurement if it was due after the warm-up. The timeline shows all
-//! records, in the interval in which they completed. Times are nanoseconds on the run's clock.
+//! A record belongs to the measurement if its intended send time (its due time) is after the warm-up. The timeline
+//! shows all records, in the interval in which they completed. Times are nanoseconds on the run's clock.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use histogram::Histogram;
 
 use crate::report::{Latency, Measurement, Sample};
 
-/// Buckets are at most 1/128 wide, and reach beyond any timeout.
+/// A histogram bucket is at most 1/128 of its value wide, and the histogram's range exceeds any timeout.
 const GROUPING_POWER: u8 = 7;
 const MICROS_MAX_POWER: u8 = 42;
 
@@ -18,12 +18,12 @@ pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// When some records were due: each time with its number of records.
+/// The intended send times of some records, as pairs of a time and the number of records due at that time.
 #[derive(Debug, Default)]
 pub(crate) struct DueTimes(Vec<(u64, u64)>);
 
 impl DueTimes {
-    /// Records that were all due at the same time.
+    /// Returns the due times of `count` records that were all due at `due_ns`.
     pub(crate) fn of(due_ns: u64, count: u64) -> Self {
         Self(vec![(due_ns, count)])
     }
@@ -40,7 +40,7 @@ impl DueTimes {
     }
 }
 
-/// Shared by the clients of one side, which lock it once per batch or response.
+/// The measurements of either all producers or all consumers. Each client locks the meter once per batch or response.
 #[derive(Debug)]
 pub(crate) struct Meter {
     /// The end of the warm-up.
@@ -101,7 +101,7 @@ impl Meter {
                 state.last_measured_ns = state.last_measured_ns.max(now_ns);
             }
         }
-        // The time in which a partition had no record to complete is not a gap.
+        // Time during which the partition had no record due does not count as a gap.
         let last_ns = state.last_ns[partition].replace(now_ns).unwrap_or(0);
         let waiting_since_ns = last_ns.max(*first_due_ns).max(self.start_ns);
         let gap_ns = now_ns.saturating_sub(waiting_since_ns);
@@ -124,7 +124,7 @@ impl Meter {
         sample
     }
 
-    /// The result; `None` if no record was measured.
+    /// Returns the measurement, or `None` if no record was measured.
     pub(crate) fn finish(&self, now_ns: u64) -> Option<Measurement> {
         let state = self.state.lock();
         let has_open_interval = state.interval.count > 0;

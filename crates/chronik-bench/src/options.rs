@@ -14,17 +14,17 @@ const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
-    /// Producers alone.
+    /// Only the producers are measured.
     Produce,
-    /// Consumers alone, on a topic that was filled before.
+    /// Only the consumers are measured, on a topic that was filled beforehand.
     Consume,
-    /// As [`Self::Consume`], with the members of a share group.
+    /// Like [`Self::Consume`], but the consumers are members of a share group.
     Share,
     /// The time from a producer to a consumer, at a fixed rate.
     EndToEnd,
-    /// Producers, and consumers that follow them.
+    /// Producers write while consumers read the new records.
     Mixed,
-    /// As [`Self::EndToEnd`], with a fault in between.
+    /// Like [`Self::EndToEnd`], but a fault is injected during the run.
     Failover,
     /// Transactional producers, and a `read_committed` read-back.
     Transactions(TransactionLoad),
@@ -33,13 +33,13 @@ pub enum Workload {
 /// The transactions of [`Workload::Transactions`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionLoad {
-    /// The records of each transaction.
+    /// The number of records in each transaction.
     pub records: u32,
-    /// The partitions that share the records of a transaction.
+    /// The number of partitions that the records of a transaction are spread over.
     pub partitions: u32,
-    /// The share of transactions that are aborted, below 100.
+    /// The percentage of transactions that are aborted. Must be below 100.
     pub abort_percent: u8,
-    /// `None` is the cluster's finalised `transaction.version`.
+    /// The transaction protocol. `None` uses the cluster's finalised `transaction.version`.
     pub protocol: Option<TransactionVersion>,
 }
 
@@ -81,7 +81,7 @@ impl Workload {
         Self::Transactions(TransactionLoad::DEFAULT),
     ];
 
-    /// Its subcommand.
+    /// The name of the workload's subcommand.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Produce => "produce",
@@ -99,7 +99,7 @@ impl Workload {
     }
 }
 
-/// When the producers stop; the warm-up comes on top.
+/// When the producers stop. The warm-up does not count towards the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     /// After this time.
@@ -117,7 +117,7 @@ pub struct Options {
     pub acks: Acks,
     /// Whether producers are idempotent.
     pub idempotent: bool,
-    /// The bytes of each value.
+    /// The size of each value in bytes.
     pub record_size: usize,
     /// The number of distinct keys; with 0, records have no key.
     pub keys: u64,
@@ -127,23 +127,23 @@ pub struct Options {
     pub compressibility: u8,
     /// The compression of batches.
     pub codec: Codec,
-    /// The most bytes of a batch with several records, before compression.
+    /// The maximum size in bytes, before compression, of a batch that has several records.
     pub batch_size: usize,
-    /// A request takes no further batch once it has this many bytes.
+    /// No further batch is added to a request once it has this many bytes.
     pub request_size: usize,
     /// How long a batch waits for more records.
     pub linger: Duration,
-    /// The most unanswered Produce requests on a connection.
+    /// The maximum number of Produce requests in flight on a connection.
     pub max_in_flight: usize,
     /// The number of producers, each with its own connections.
     pub producers: u32,
     /// The number of consumers, which divide the partitions between them.
     pub consumers: u32,
-    /// Records per second over all producers; `None` is as fast as possible.
+    /// Records per second over all producers. `None` means as fast as possible.
     pub rate: Option<u64>,
     /// At a fixed rate, this many records of a producer are due at the same time.
     pub burst: u64,
-    /// The time before the measurement.
+    /// How long the clients run before the measurement starts.
     pub warmup: Duration,
     /// The length of the measurement.
     pub limit: Limit,
@@ -151,7 +151,7 @@ pub struct Options {
     pub request_timeout: Duration,
     /// How long a partition may make no progress before the run fails.
     pub timeout: Duration,
-    /// Free text for the result.
+    /// A free-text label that is copied into the result.
     pub label: Option<String>,
 }
 

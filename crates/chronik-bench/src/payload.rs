@@ -1,20 +1,20 @@
-//! The keys and values of a run, made so that a consumer can check every byte.
+//! The keys and values of a run, generated so that a consumer can check every byte.
 //!
 //! ```text
 //! 0          4         12            20         24
 //! | producer | number  | send time ns | checksum | filler |      integers big-endian
 //! ```
 //! The number counts a producer's records in one partition. The checksum covers the header, the
-//! partition and the key. The filler is a slice of a pool that is generated once, at a position that
-//! follows from the header, so writing is a copy and checking is a comparison.
+//! partition and the key. The filler is a slice of a pool that is generated once. The slice's position
+//! is derived from the header, so writing a value is a copy and checking it is a comparison.
 
 use chronik_verify::content::content;
 
-/// The smallest value.
+/// The size of a value's header, which is also the minimum value size.
 pub(crate) const HEADER_BYTES: usize = 24;
 pub(crate) const KEY_BYTES: usize = 16;
 
-/// Larger than a batch usually is, so that a codec finds no repetition that was not requested.
+/// The pool is larger than a typical batch, so that a codec finds no repetition beyond the requested compressibility.
 const POOL_BYTES_MIN: usize = 4 << 20;
 /// Each block of the pool begins with the requested share of zeros.
 const BLOCK_BYTES: usize = 400;
@@ -25,7 +25,7 @@ pub(crate) struct Stamp {
     pub(crate) producer: u32,
     pub(crate) partition: u32,
     pub(crate) number: u64,
-    /// When it was due to be sent, on the run's clock.
+    /// The record's intended send time, on the run's clock.
     pub(crate) due_ns: u64,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Stamp {
 #[derive(Debug)]
 pub(crate) struct Payloads {
     pool: Vec<u8>,
-    /// A power of two; every filler starts below it.
+    /// The part of the pool in which a filler can start, in bytes. Always a power of two.
     span: usize,
     filler_bytes: usize,
 }
@@ -64,7 +64,7 @@ impl Payloads {
         value.extend_from_slice(self.filler(stamp));
     }
 
-    /// The identity of a record that was read; `None` if it is corrupt.
+    /// Returns the identity of a record that was read, or `None` if the record is corrupt.
     pub(crate) fn read(&self, partition: u32, key: Option<&[u8]>, value: &[u8]) -> Option<Stamp> {
         let (producer, rest) = value.split_first_chunk()?;
         let (number, rest) = rest.split_first_chunk()?;
@@ -88,7 +88,7 @@ impl Payloads {
     }
 }
 
-/// The key of a producer's record: one of `keys`, chosen uniformly, in hexadecimal.
+/// Returns the key of a producer's record, in hexadecimal. It is chosen uniformly from `keys` distinct keys.
 pub(crate) fn key(producer: u32, record: u64, keys: u64) -> [u8; KEY_BYTES] {
     let index = mix(record ^ (u64::from(producer) << 48)) % keys;
     std::array::from_fn(|digit| b"0123456789abcdef"[(index >> (60 - 4 * digit)) as usize & 15])

@@ -1,9 +1,9 @@
 //! One producer: a task that creates the records that are due, batches them and pipelines requests.
 //!
-//! It batches as Kafka's Java client does: a request has one batch for each partition that the broker
-//! leads, and a batch takes records until it is full, or has lingered and can be sent. Records without
-//! a key stay on one partition for a batch. Retriable errors are retried until `--timeout`.
-//! Absent: recovery from other errors, which end the run.
+//! The producer batches as Kafka's Java client does: a request has one batch for each partition that the broker leads,
+//! and a batch takes records until it is full, or until its linger time is over and it can be sent. Records without a
+//! key stay on one partition for a batch. Retriable errors are retried until `--timeout`. Absent: recovery from other
+//! errors, which end the run.
 
 mod partition;
 mod request;
@@ -26,23 +26,23 @@ use crate::payload::{self, Stamp};
 use crate::router::{LinkId, Router};
 use crate::run::Context;
 
-/// The most unacknowledged bytes of a producer, unless its pipeline needs more.
+/// The maximum unacknowledged bytes of a producer. The limit is raised if the in-flight requests need more.
 const BUFFER_BYTES: usize = 32 << 20;
 /// The bytes that a producer creates before it checks for responses.
 const ROUND_BYTES: usize = 1 << 20;
-/// The most bytes that a record adds to its key and value in a batch.
+/// The maximum number of bytes that a record takes in a batch beyond its key and value.
 const RECORD_OVERHEAD: usize = 16;
 /// At a high rate a producer creates records in rounds this far apart, not one by one.
 const ROUND_INTERVAL_NS: u64 = 100_000;
 
-/// What producers have done.
+/// The results of one or more producers.
 #[derive(Debug, Default)]
 pub(crate) struct Produced {
     pub(crate) acknowledged: Streams,
-    /// By partition, the offset after the last acknowledged record.
+    /// The offset after the last acknowledged record, indexed by partition.
     pub(crate) end_offsets: Vec<i64>,
     pub(crate) retried_batches: u64,
-    /// Records of a fixed rate that were never created.
+    /// The number of records that were due at a fixed rate but were never created.
     pub(crate) unsent: u64,
     pub(crate) error: Option<String>,
 }
@@ -63,18 +63,20 @@ impl Produced {
 
 pub(crate) struct Producer {
     context: Arc<Context>,
-    /// Its place in the schedule, from 0.
+    /// The producer's index in the schedule, from 0.
     id: u32,
-    /// Identifies it in its records; differs from `id` where a topic has those of an earlier load.
+    /// The producer number that is written into the records. It differs from `id` if the topic has records of an
+    /// earlier load.
     pub(crate) writer: u32,
     router: Router<Results>,
     alarm: Alarm,
     partitions: Vec<Partition>,
-    /// The partition of records without a key.
+    /// The partition that currently receives the records without a key.
     sticky: usize,
     /// The partition that the next request considers first.
     first_in_request: usize,
-    /// Records that were created and not acknowledged, and those of them that are in flight.
+    /// `buffered` counts the records that were created but not yet acknowledged. `in_flight` counts the subset that has
+    /// been sent.
     buffered: u64,
     in_flight: u64,
     value: Vec<u8>,
@@ -83,7 +85,7 @@ pub(crate) struct Producer {
 }
 
 impl Producer {
-    /// Connects to the leaders and obtains a producer id, so that neither is measured.
+    /// Connects to the leaders and obtains a producer id in advance, so that neither step is part of the measurement.
     pub(crate) async fn connect(context: Arc<Context>, id: u32) -> Result<Self, String> {
         let (options, target) = (&context.options, &context.target);
         let identity = match options.idempotent {
@@ -144,7 +146,7 @@ impl Producer {
             if next == Next::Done && self.buffered == 0 {
                 break;
             }
-            // At the end no further record can be added to a batch.
+            // Once the schedule has ended, no batch can get more records, so none needs to linger.
             let lingered_ns = match next == Next::Done {
                 true => Some(u64::MAX),
                 false => now_ns.checked_sub(nanos(self.context.options.linger)),
@@ -178,8 +180,8 @@ impl Producer {
         (bytes / options.record_size).max(options.max_in_flight) as u64
     }
 
-    /// Without a rate, only the next request's batches wait in the producer, so that the latency is
-    /// the broker's and not that of a long queue.
+    /// Returns how many more records the producer may create now. Without a fixed rate, only the next request's batches
+    /// may wait in the producer, so that the latency measures the broker and not a long client queue.
     fn buffer_space(&self) -> u64 {
         let options = &self.context.options;
         let space = self.buffer_records().saturating_sub(self.buffered);
@@ -283,8 +285,8 @@ impl Producer {
         Ok(batches)
     }
 
-    /// When the next record is due or the next batch has lingered. A batch that has lingered
-    /// already waits for a response or a leader, not for a time.
+    /// Returns the time at which the next record is due or the next batch's linger time ends. A batch whose linger time
+    /// is already over sets no deadline, because it is waiting for a response or a leader.
     fn next_deadline_ns(&self, next: Next, now_ns: u64) -> Option<u64> {
         let linger_ns = nanos(self.context.options.linger);
         let open = self.partitions.iter().filter_map(Partition::open_since_ns);
@@ -311,7 +313,8 @@ impl Producer {
                     meter.record(now_ns, index, &batch.due);
                 }
                 Err(error) => {
-                    // The broker rejects the batches behind a failed one for their sequence.
+                    // The broker rejects the batches that follow a failed batch with OUT_OF_ORDER_SEQUENCE_NUMBER, so
+                    // that error is not fatal here.
                     let is_follow_up = partition.has_failed_batch()
                         && error.code() == Some(ErrorCode::OutOfOrderSequenceNumber);
                     partition.fail(batch, now_ns);
@@ -330,7 +333,8 @@ impl Producer {
         fatal.map_or(Ok(()), Err)
     }
 
-    /// Runs after each leader look-up, which follows every failure.
+    /// Fails if a partition has been failing for longer than `--timeout`. Runs after each leader look-up, and every
+    /// failure triggers a look-up.
     fn check_progress(&self) -> Result<(), String> {
         let timeout = self.context.options.timeout;
         let limit_ns = self.context.now_ns().saturating_sub(nanos(timeout));

@@ -1,6 +1,6 @@
-//! The result of a run. Its JSON form is an interface: keys are only added.
+//! The result of a run. Its JSON form is a public interface, so keys may only be added.
 //!
-//! MB are 10^6 bytes of keys and values before compression. Times count from the end of the warm-up.
+//! An MB is 10^6 bytes of keys and values before compression. Times count from the end of the warm-up.
 
 mod compare;
 mod describe;
@@ -16,7 +16,7 @@ pub use self::describe::{MEASUREMENT_HEADER, number};
 /// The version of the JSON form.
 pub(crate) const FORMAT: u32 = 1;
 
-/// A fixed rate counts as reached from this share on.
+/// A fixed rate counts as reached if the throughput is at least this fraction of it.
 const RATE_REACHED: f64 = 0.95;
 
 /// Everything that a run measured, and under which conditions.
@@ -25,26 +25,27 @@ pub struct Report {
     pub format: u32,
     pub workload: String,
     pub label: Option<String>,
-    /// Whether the run had no error and its read-back no anomaly.
+    /// Whether the run had no error and the read-back found no anomaly.
     pub passed: bool,
     /// The version of the program that ran the benchmark; set by the caller.
     pub bench_version: String,
     pub started_unix_ms: i64,
     pub broker: Broker,
     pub client: Settings,
-    /// The machine of the benchmark, which need not be that of the brokers.
+    /// The machine that ran the benchmark, which need not be the brokers' machine.
     pub machine: Machine,
-    /// Latency is from the intended send time to the acknowledgement.
+    /// The producers' measurement. Latency runs from the intended send time to the acknowledgement.
     pub produce: Option<Measurement>,
-    /// Latency is from the intended send time to the consumer; in `consume`, that of a Fetch.
+    /// The consumers' measurement. Latency runs from the intended send time until a consumer receives the record. In
+    /// the `consume` workload it is the latency of the Fetch.
     pub consume: Option<Measurement>,
     pub failover: Option<Failover>,
-    /// In `txn`, where the latency of `produce` ends with the response to the commit.
+    /// Present in the `txn` workload, where the latency in `produce` ends with the response to the commit.
     pub transactions: Option<Transactions>,
-    /// `None` if an error prevented it.
+    /// `None` if an error prevented the read-back.
     pub read_back: Option<ReadBack>,
     pub retried_batches: u64,
-    /// Records of a fixed rate that the producers never got to.
+    /// The number of records that were due at the fixed rate but were never sent.
     pub unsent_records: u64,
     pub warnings: Vec<String>,
     pub errors: Vec<String>,
@@ -62,7 +63,7 @@ pub struct Broker {
     pub topic_configs: BTreeMap<String, String>,
 }
 
-/// The clients' settings, named as their flags.
+/// The clients' settings, named after their command-line flags.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Settings {
     pub acks: String,
@@ -83,7 +84,7 @@ pub struct Settings {
     pub request_timeout_seconds: f64,
 }
 
-/// A machine.
+/// A machine's hardware and operating system.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Machine {
     pub host: String,
@@ -107,7 +108,7 @@ pub struct Measurement {
     pub timeline: Vec<Sample>,
 }
 
-/// Percentiles over records, at most 1 % too high.
+/// Latency percentiles over all records. Each may be up to 1 % too high.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Latency {
     pub p50: f64,
@@ -128,7 +129,7 @@ pub struct Sample {
     pub latency_ms: Option<Latency>,
 }
 
-/// The fault of a `failover` run. Its effect is the `longest_gap_ms` of both measurements.
+/// The fault of a `failover` run. The `longest_gap_ms` of both measurements shows its effect.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Failover {
     pub fault: String,
@@ -143,29 +144,29 @@ pub struct Transactions {
     pub records_per_transaction: u32,
     pub partitions_per_transaction: u32,
     pub abort_percent: u8,
-    /// Without the warm-up.
+    /// The number of committed transactions, excluding the warm-up.
     pub committed: u64,
-    /// Committed transactions.
+    /// Committed transactions per second.
     pub per_second: f64,
-    /// The EndTxn request alone, after all records were acknowledged.
+    /// The latency of the EndTxn request alone, which is sent after all records were acknowledged.
     pub commit_latency_ms: Latency,
-    /// Including the warm-up.
+    /// The number of aborted transactions, including the warm-up.
     pub aborted: u64,
     /// Records of aborted transactions that the `read_committed` read-back returned.
     pub aborted_records_read: u64,
 }
 
-/// All records of the run, including those of the warm-up.
+/// The record counts from reading the topic back. They cover the whole run, including the warm-up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadBack {
-    /// With acks=0, the records that the broker received.
+    /// The acknowledged records. With acks=0, the records that the broker received.
     pub acknowledged: u64,
     pub read: u64,
-    /// Acknowledged and never read intact.
+    /// Records that were acknowledged but never read intact.
     pub lost: u64,
-    /// Further copies of a record.
+    /// Records that were read again after their first occurrence.
     pub duplicated: u64,
-    /// Read, and not as a producer sent them.
+    /// Records whose content differs from what a producer sent.
     pub corrupt: u64,
 }
 

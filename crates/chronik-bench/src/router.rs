@@ -1,8 +1,8 @@
 //! One client's connections to the leaders of the topic, and its requests in flight.
 //!
-//! Keeps: the responses of a connection are returned in the order of its requests; a partition
-//! changes its connection only after the caller has invalidated it. Leaders are looked up in the
-//! background, so a broker that is down does not delay the partitions of the others.
+//! Invariants: the responses of a connection are returned in the order of its requests; a partition changes its
+//! connection only after the caller has invalidated it. Leaders are looked up in the background, so a broker that is
+//! down does not delay the partitions of other brokers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -13,7 +13,7 @@ use chronik_client::{Client, ClientError, Connection, ConnectionOptions, IfMissi
 use chronik_io::task::BoxFuture;
 use chronik_types::{NodeId, PartitionId};
 
-/// The time between two look-ups. It limits how precisely a failover is measured.
+/// The time between two leader look-ups. It limits how precisely a failover is measured.
 const LOOKUP_BACKOFF: Duration = Duration::from_millis(20);
 
 /// Identifies a connection of one router.
@@ -28,10 +28,10 @@ pub(crate) struct Target {
     pub(crate) connection: ConnectionOptions,
 }
 
-/// A connection to the leader of each partition that has a reachable one.
+/// For each partition, a connection to its leader, or `None` if no leader is reachable.
 type Located = Vec<Option<Connection>>;
 
-/// `T` is what a request's future returns.
+/// Routes one client's requests to the partition leaders. `T` is the output of a request's future.
 pub(crate) struct Router<T> {
     target: Target,
     links: BTreeMap<LinkId, Link<T>>,
@@ -47,7 +47,7 @@ struct Link<T> {
 }
 
 impl<T> Router<T> {
-    /// Connects to the leaders of all partitions; waits for those of a new topic.
+    /// Connects to the leaders of all partitions. If the topic is new, waits until it has leaders.
     pub(crate) async fn connect(target: Target, timeout: Duration) -> Result<Self, String> {
         let mut router = Self {
             leaders: vec![None; target.partitions],
@@ -101,13 +101,13 @@ impl<T> Router<T> {
         self.look_up_later();
     }
 
-    /// The next response, or `None` when a look-up has ended. Cancel-safe.
+    /// Returns the next response, or `None` when a leader look-up has ended. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<Option<T>, ClientError> {
         let event = poll_fn(|cx| {
             if let Some(Poll::Ready(located)) = self.lookup.as_mut().map(|l| l.as_mut().poll(cx)) {
                 return Poll::Ready(Event::Located(located));
             }
-            // Starting with another connection each time keeps a busy one from starving the rest.
+            // Polling starts at a different connection each time, so that a busy connection cannot starve the others.
             let first = self.turn % self.links.len().max(1);
             for skipped in [first, 0] {
                 for link in self.links.values_mut().skip(skipped) {
@@ -190,7 +190,7 @@ enum Event<T> {
     Located(Result<Located, ClientError>),
 }
 
-/// Finds the leaders, and connects to those that have no open connection in `known`.
+/// Finds the leaders, and connects to each leader that has no open connection in `known`.
 async fn locate(target: Target, known: Vec<Connection>) -> Result<Located, ClientError> {
     let topic = target.client.topic(&target.topic, IfMissing::Fail).await?;
     let cluster = target.client.cluster();
@@ -231,7 +231,7 @@ async fn locate(target: Target, known: Vec<Connection>) -> Result<Located, Clien
     Ok((0..target.partitions).map(of_partition).collect())
 }
 
-/// A connection whose API versions are known.
+/// Opens a connection and negotiates its API versions.
 pub(crate) async fn open_connection(
     address: &str,
     options: &ConnectionOptions,

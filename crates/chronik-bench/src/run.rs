@@ -1,9 +1,9 @@
-//! The phases of a run: connect, produce (with consumers and a fault, by workload), read back.
+//! The phases of a run: connect, produce, and read back. Depending on the workload, consumers and a fault accompany the
+//! produce phase.
 //!
-//! The read-back is always a new pass from offset 0, because a consumer that followed the producers
-//! may have read a record that the broker lost afterwards. In `consume` and `share` that pass is the
-//! measurement.
-//! Absent: creating and deleting the topic, which the caller does. Dropping a run stops its clients.
+//! The read-back is always a new pass from offset 0, because a consumer that followed the producers may have read a
+//! record that the broker lost afterwards. In the `consume` and `share` workloads that pass is the measurement. Absent:
+//! creating and deleting the topic, which the caller does. Dropping a run stops its clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,7 +31,8 @@ use crate::{Fault, Limit, Options, TransactionLoad, Workload, environment, share
 const SAMPLES: u32 = 100;
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// With acks=0 or 1, how long the high watermarks may stand still below what was sent.
+/// With acks=0 or 1, how long to wait for high watermarks that have stopped advancing before they cover all sent
+/// records.
 const REPLICATION_WAIT: Duration = Duration::from_secs(15);
 
 /// The state of a run, reported after every sample.
@@ -41,9 +42,9 @@ pub struct Progress {
     pub phase: &'static str,
     /// The time since the phase began.
     pub elapsed: Duration,
-    /// The producers' last interval.
+    /// The producers' latest sample.
     pub produce: Option<Sample>,
-    /// The consumers' last interval.
+    /// The consumers' latest sample.
     pub consume: Option<Sample>,
 }
 
@@ -58,7 +59,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// The run's clock counts from `epoch`.
+    /// Creates the context of a run whose clock starts at `epoch`.
     pub(crate) fn new(
         client: &Client,
         topic: &str,
@@ -88,7 +89,7 @@ impl Context {
         })
     }
 
-    /// The run's clock.
+    /// The current time on the run's clock.
     pub(crate) fn now_ns(&self) -> u64 {
         nanos(self.epoch.elapsed())
     }
@@ -120,7 +121,7 @@ impl Context {
     }
 }
 
-/// Runs a benchmark on a new, empty topic. `fault` is injected that long after the warm-up.
+/// Runs a benchmark on a new, empty topic. `fault` holds a fault and how long after the warm-up to inject it.
 ///
 /// Fails if the clients cannot start; later errors are in the report.
 pub fn run<'a>(
@@ -149,7 +150,8 @@ pub fn run<'a>(
                 _ => producers.push(Producer::connect(context, id).await?),
             }
         }
-        // Metadata names the leader of a new partition before that broker accepts records for it.
+        // Waits until the leaders are ready, because Metadata names the leader of a new partition before that broker
+        // accepts records for it.
         high_watermarks(&context.target).await?;
         let broker = environment::broker(&context.target, topic).await;
         let mut run = Run {
@@ -184,7 +186,7 @@ struct Run<'a> {
     report: Report,
 }
 
-/// What a phase shows while it runs.
+/// The name and the meters that a phase reports as its progress.
 struct Phase<'a> {
     name: &'static str,
     produce: Option<&'a Meter>,
@@ -306,7 +308,7 @@ impl Run<'_> {
         }))
     }
 
-    /// The high watermarks. With acks=0 or 1 they may first have to catch up with what was sent.
+    /// Returns the high watermarks. With acks=0 or 1, first waits for them to catch up with the sent records.
     async fn end_offsets(&self, produced: &Produced) -> Result<Arc<[i64]>, String> {
         let Context {
             options, target, ..
@@ -347,7 +349,7 @@ impl Run<'_> {
         }
         let is_measured = options.workload == Workload::Consume;
         if is_measured && !options.warmup.is_zero() {
-            // The warm-up reads the topic for its time at most; the measurement starts over.
+            // The warm-up pass is cut off after the warm-up time. The measured pass then starts again from offset 0.
             if let Ok(read) = timeout(options.warmup, self.read_topic("warming up", ends)).await {
                 read?;
             }
@@ -428,7 +430,7 @@ impl Run<'_> {
     }
 }
 
-/// By partition; waits for leaders that are not ready.
+/// Returns the high watermarks, indexed by partition. Waits for leaders that are not ready yet.
 pub(crate) async fn high_watermarks(target: &Target) -> Result<Vec<i64>, String> {
     let ids = || (0..target.partitions as i32).map(PartitionId::new);
     let latest: Vec<_> = ids().map(|id| (id, OffsetSpec::Latest)).collect();
@@ -481,7 +483,8 @@ pub(crate) async fn join_consumers(
     Ok(all)
 }
 
-/// An anomaly counts whether the final pass or the consumers during the run met it.
+/// Takes the higher of each anomaly count, so that an anomaly counts whether the final pass or the consumers during the
+/// run found it.
 fn worst_of(last: ReadBack, during: ReadBack) -> ReadBack {
     ReadBack {
         lost: last.lost.max(during.lost),

@@ -84,7 +84,8 @@ pub(crate) async fn read(
     Ok(tally.send_replace(Tally::default()))
 }
 
-/// Latency is that of a poll, which includes the acknowledgement of the one before.
+/// Polls and accepts records until an error occurs. The measured latency is the duration of a poll, which includes
+/// acknowledging the previous poll's records.
 async fn consume(
     context: &Context,
     member: &mut ShareConsumer,

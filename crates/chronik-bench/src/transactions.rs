@@ -22,26 +22,26 @@ use crate::payload::Stamp;
 use crate::run::{Context, high_watermarks};
 use crate::{Limit, TransactionLoad};
 
-/// Stands for the producer in the records of aborted transactions, so that a reader recognises them.
+/// Replaces the producer number in the records of aborted transactions, so that a reader recognises those records.
 const ABORTED: u32 = u32::MAX;
 
-/// What the producers did, the warm-up included.
+/// The results of the transactional producers, including the warm-up.
 #[derive(Debug, Default)]
 pub(crate) struct Transacted {
     /// The records of committed transactions.
     pub(crate) committed: Streams,
     pub(crate) aborted_transactions: u64,
-    /// Records of a fixed rate that the producers never got to.
+    /// The number of records that were due at the fixed rate but were never sent.
     pub(crate) unsent: u64,
     pub(crate) error: Option<String>,
 }
 
-/// Where producers count committed transactions.
+/// The meters in which the producers record committed transactions.
 #[derive(Debug)]
 pub(crate) struct Meters {
-    /// From the time a transaction was due to the response to its commit, for each of its records.
+    /// For each record, the latency from its transaction's due time to the response to the commit.
     pub(crate) records: Arc<Meter>,
-    /// The EndTxn request alone, once for each transaction.
+    /// For each transaction, the latency of the EndTxn request alone.
     pub(crate) commits: Arc<Meter>,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Writer {
     load: TransactionLoad,
     id: u32,
     producer: TransactionalProducer,
-    /// By partition: the number of the next committed record.
+    /// The number of the next record to commit, indexed by partition.
     numbers: Vec<u64>,
     result: Transacted,
 }
@@ -215,7 +215,7 @@ impl Writer {
                     value: Some(value.into()),
                     ..ProducerRecord::default()
                 };
-                // The commit fails if the record does.
+                // The delivery result can be dropped, because a failed record also fails the commit.
                 drop(self.producer.send(topic, id(partition), record).await?);
             }
         }
@@ -282,7 +282,8 @@ pub(crate) async fn read_back(context: &Context) -> Result<(Tally, u64), String>
     }
 }
 
-/// A coordinator responds to EndTxn before it writes the markers.
+/// Waits until the last stable offsets reach the high watermarks, because a coordinator responds to EndTxn before it
+/// writes the markers.
 async fn wait_for_markers(context: &Context) -> Result<(), String> {
     let (target, limit) = (&context.target, context.options.timeout);
     let ends = high_watermarks(target).await?;

@@ -1,15 +1,15 @@
-//! Did the log keep its promises? A history of what clients did, and a checker that judges it.
+//! Records a history of what clients did, and checks it against the guarantees of a Kafka log.
 //!
-//! [`history`] is the record of a run: every produce, poll and log-end query with the times between
-//! which it took effect and what the client learned. [`checker`] is a pure function from a history
-//! to the anomalies in it. Both know Kafka's rules and nothing of Chronik, so the same judge serves
-//! simulated nodes, real processes and brokers of others.
+//! [`history`] is the record of a run: every produce, poll and log-end query, with the interval in which it took effect
+//! and the result that the client saw. [`checker`] is a pure function from a history to the anomalies in it. Both
+//! depend only on Kafka's rules and not on Chronik, so the same checker works for simulated nodes, real processes and
+//! other broker implementations.
 //!
 //! A [`Recorder`] collects the history, on a real or a simulated clock. A [`Workload`], the members
 //! of a [`group`] and the clients of [`transactions`] feed it. [`run`] puts them together for
 //! `chronik verify`.
 //!
-//! Absent: processes, files and faults. The caller starts the nodes and breaks them.
+//! Absent: processes, files and faults. The caller starts the nodes and injects the faults.
 
 pub mod checker;
 pub mod content;

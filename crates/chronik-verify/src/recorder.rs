@@ -1,6 +1,6 @@
 //! Collects the history of a run from concurrent clients, on a real or a simulated clock.
 //!
-//! Keeps: timestamps increase strictly, so two operations never begin at the same time.
+//! Invariant: timestamps increase strictly, so two operations never begin at the same time.
 
 use std::fmt::{self, Display};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -33,7 +33,7 @@ struct State {
 /// A broken guarantee that the history does not show.
 #[derive(Clone, Debug)]
 pub struct Violation {
-    /// The name under which a verdict counts it.
+    /// The name of this kind of violation. The verdict counts violations by name.
     pub name: &'static str,
     /// The details.
     pub text: String,
@@ -62,7 +62,7 @@ impl Recorder {
         Self::with_observer(now, |_| {})
     }
 
-    /// As [`Self::with_clock`], and calls `observe` with everything that is recorded.
+    /// Like [`Self::with_clock`], but also calls `observe` with everything that is recorded.
     pub fn with_observer(
         now: impl Fn() -> Duration + Send + Sync + 'static,
         observe: impl Fn(Observation<'_>) + Send + Sync + 'static,
@@ -93,7 +93,8 @@ impl Recorder {
         let is_acknowledgement = is_acknowledgement(&entry);
         (self.0.observe)(Observation::Operation(&entry));
         state.history.entries.push(entry);
-        // Waiters lock the state while they hold the channel's lock.
+        // Waiters lock the state while they hold the channel's lock, so notifying them with the state locked could
+        // deadlock.
         drop(state);
         if is_acknowledgement {
             self.0.acknowledged.send_modify(|count| *count += 1);
@@ -105,7 +106,7 @@ impl Recorder {
         self.named_violation("client error", what);
     }
 
-    /// As [`Self::violation`], with the name under which a verdict counts it.
+    /// Like [`Self::violation`], but takes the name under which the verdict counts the violation.
     pub fn named_violation(&self, name: &'static str, what: impl Display) {
         let text = what.to_string();
         (self.0.observe)(Observation::Violation(&text));
@@ -158,7 +159,7 @@ impl Recorder {
         (history, texts.collect())
     }
 
-    /// As [`Self::take`], with the violations' names.
+    /// Like [`Self::take`], but keeps the names of the violations.
     pub fn take_named(&self) -> (History, Vec<Violation>) {
         let state = std::mem::take(&mut *self.lock());
         (state.history, state.violations)
@@ -170,7 +171,7 @@ impl Recorder {
         state.last_stamp
     }
 
-    /// The history of a run in which a client panicked is still reported.
+    /// Ignores lock poisoning, so that the history is still reported after a client has panicked.
     fn lock(&self) -> MutexGuard<'_, State> {
         let state = self.0.state.lock();
         state.unwrap_or_else(|poisoned| poisoned.into_inner())

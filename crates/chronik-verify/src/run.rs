@@ -31,7 +31,7 @@ use crate::history::Process;
 use crate::share::ShareGroup;
 use crate::{History, Operation, Outcome, Reader, TemporaryTopic, Workload, Writer};
 
-/// Processes of the history. Producers count from 1.
+/// The process number of the first group member in the history. Producers are numbered from 1.
 const FIRST_MEMBER: u32 = 1001;
 const FINAL_READER: u32 = Process::FINAL_READER.0;
 
@@ -39,7 +39,7 @@ const VALUE_BYTES_MAX: u64 = 500;
 const COMMIT_INTERVAL: Duration = Duration::from_millis(1000 / Options::COMMITS_PER_SECOND as u64);
 /// How often one member of each group leaves and joins again.
 const REBALANCE_INTERVAL: Duration = Duration::from_secs(10);
-/// Longer than a JoinGroup request may be held, and short enough to get past a paused broker.
+/// Longer than a broker may hold a JoinGroup request, but short enough for a client to move on from a paused broker.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a run does.
@@ -47,23 +47,23 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct Options {
     /// How long the producers write.
     pub duration: Duration,
-    /// The most records per second, over all producers.
+    /// The maximum number of records per second, over all producers.
     pub rate: u32,
     /// The number of producers, from 1 to 1000.
     pub producers: u32,
     /// The number of consumer groups.
     pub groups: u32,
-    /// Their protocol. With transactions it is the classic one.
+    /// The rebalance protocol of the consumer groups. A run with transactions uses the classic protocol.
     pub protocol: Protocol,
-    /// The number of share groups; none with transactions.
+    /// The number of share groups. A run with transactions has none.
     pub share_groups: u32,
     /// The number of members in each group, at least 1.
     pub consumers: u32,
     /// How long each step after the duration may take.
     pub recovery_timeout: Duration,
-    /// TLS and the login of every connection.
+    /// The TLS and login settings of every connection.
     pub security: Security,
-    /// With these, the producers write transactions and the groups copy them to a second topic.
+    /// If set, the producers write transactions and the groups copy the records to a second topic.
     pub transactions: Option<Transactions>,
 }
 
@@ -83,7 +83,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// Prepares a run. `addresses` are those of the brokers.
+    /// Prepares a run against the brokers at `addresses`.
     pub fn new(addresses: Vec<String>, topic: &TemporaryTopic, options: Options) -> Self {
         let partitions = u8::try_from(topic.partitions).expect("the caller limits the partitions");
         let group = |number| {
@@ -152,7 +152,7 @@ impl Run {
         stop_writers.send_replace(true);
         let finished = Box::pin(self.finish(client, writers)).await;
         stop_members.send_replace(true);
-        // A member that cannot leave has recorded all that it did.
+        // A timeout is harmless here, because a member that cannot leave has already recorded all its operations.
         let _ = timeout(REQUEST_TIMEOUT, members.join_all()).await;
         Ok(finished)
     }
@@ -184,7 +184,7 @@ impl Run {
         }
     }
 
-    /// Longer than the whole run: an unavailable cluster is not a violation.
+    /// How long clients keep retrying. It exceeds the whole run, because an unavailable cluster is not a violation.
     fn patience(&self) -> Duration {
         self.options.duration + self.options.recovery_timeout * 5
     }
@@ -203,7 +203,7 @@ impl Run {
         Client::connect_with(&self.addresses, self.client_options()).await
     }
 
-    /// Group members would retry forever on a broker that lacks their request versions.
+    /// Fails early if the broker lacks the request versions of the group members, which would otherwise retry forever.
     async fn check_api_versions(&self, client: &Client) -> Result<(), ClientError> {
         client.topic(&self.workload.topic, IfMissing::Fail).await?;
         if self.groups.is_empty() {
@@ -225,7 +225,8 @@ impl Run {
         Ok(())
     }
 
-    /// A member that is denied its group would count as an anomaly of the cluster.
+    /// Fails early if access to a group is denied, because the member's failure would otherwise count as an anomaly of
+    /// the cluster.
     async fn check_group_access(&self, client: &Client) -> Result<(), ClientError> {
         let is_secured = self.options.security.protocol() != SecurityProtocol::Plaintext;
         for group in self.groups.iter().filter(|_| is_secured) {
@@ -238,7 +239,7 @@ impl Run {
         &self,
         stop: &watch::Sender<bool>,
     ) -> Result<JoinSet<Option<String>>, ClientError> {
-        // All producers connect before the first one writes: a fault may follow the first record.
+        // All producers connect before any of them writes, because a fault may follow the first record.
         let mut producers = Vec::new();
         for _ in 0..self.options.producers {
             let options = ProducerOptions {
@@ -289,7 +290,7 @@ impl Run {
         Ok(members)
     }
 
-    /// The members of one group, each with the time after which it leaves and joins again.
+    /// Connects the members of one group. Returns each with the time after which it leaves and joins again.
     async fn connect_members(
         &self,
         processes: &mut RangeFrom<u32>,
@@ -310,7 +311,7 @@ impl Run {
         Ok(members)
     }
 
-    /// The steps after the duration. The error says why the history is incomplete.
+    /// Runs the steps that follow the write phase. The error says why the history is incomplete.
     async fn finish(
         &self,
         client: &Client,
@@ -335,10 +336,10 @@ impl Run {
         }
     }
 
-    /// A share group that does not accept every record in time is a violation.
+    /// Waits until each share group has accepted every record, and records a violation if a group times out.
     async fn wait_for_share_groups(&self, ends: &BTreeMap<u8, i64>) {
         let (recorder, limit) = (&self.workload.recorder, self.options.recovery_timeout);
-        // As for consumer groups, an anomaly may keep a group from going on.
+        // As with consumer groups, the wait is skipped after an anomaly, which may keep a group from making progress.
         if self.share_groups.is_empty() || !recorder.check().is_empty() {
             return;
         }
@@ -365,7 +366,7 @@ impl Run {
         }
     }
 
-    /// Reads every partition with a new client; returns the end offsets of those with records.
+    /// Reads every partition with a new client. Returns the end offsets of the partitions that have records.
     async fn read_all(&self) -> Result<BTreeMap<u8, i64>, String> {
         let client = loop {
             match self.connect().await {
@@ -376,7 +377,8 @@ impl Run {
         };
         let mut ends = BTreeMap::new();
         let mut is_complete = true;
-        // An error ends a reader, and must not hide the records of the other partitions.
+        // Each partition gets its own reader, because an error ends a reader and must not hide the records of the other
+        // partitions.
         for partition in self.workload.partitions() {
             let range = vec![(partition, Offset::ZERO, Stop::HighWatermark)];
             let reader = Reader::open(client.clone(), &self.workload, FINAL_READER, range).await;
@@ -427,7 +429,7 @@ async fn run_member(
         let options = options.clone();
         let member = Member::start_consuming(&group, addresses.clone(), options, consumer.clone());
         let is_stopped = timeout(lifetime, stop.wait_for(|stop| *stop)).await.is_ok();
-        // A member records its own failure.
+        // The error can be dropped, because a member records its own failure.
         if member.leave().await.is_err() || is_stopped {
             return;
         }

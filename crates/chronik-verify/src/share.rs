@@ -27,10 +27,10 @@ pub(crate) struct ShareGroup {
     progress: watch::Sender<BTreeMap<PartitionId, Progress>>,
 }
 
-/// The records of one partition whose acceptance was sent. Its outcome may be unknown.
+/// The records of one partition for which an acceptance was sent. The outcome of the acceptance may be unknown.
 #[derive(Debug, Default)]
 struct Progress {
-    /// All below this offset.
+    /// An acceptance was sent for every record below this offset.
     start: i64,
     above_start: BTreeSet<i64>,
     last_released: Option<i64>,
@@ -46,7 +46,8 @@ impl Progress {
         }
     }
 
-    /// Selects a record for release at most once, because deliveries are limited.
+    /// Returns whether to release this record. A record is released at most once, because its delivery count is
+    /// limited.
     fn release(&mut self, offset: i64) -> bool {
         let is_selected = offset % RELEASE_EVERY == 0 && self.last_released < Some(offset);
         if is_selected {
@@ -118,7 +119,8 @@ impl ShareGroup {
                     }
                 }
             }
-            // Every acceptance has been sent, and a member that cannot leave expires.
+            // The result can be ignored, because every acceptance has been sent and the session of a member that cannot
+            // leave expires.
             let _ = member.close(CLOSE_TIMEOUT).await;
         }
     }

@@ -1,6 +1,6 @@
 //! The topic of one run of `chronik bench` or `chronik verify`.
 //!
-//! Its name is random, so a run never writes to or deletes a topic that it did not create.
+//! The topic's name is random, so a run never writes to or deletes a topic that it did not create.
 
 use chronik_client::{Client, ClientError, NewTopic};
 use chronik_io::Rng;
@@ -8,7 +8,7 @@ use chronik_types::ErrorCode;
 
 const DEFAULT_REPLICATION_FACTOR: usize = 3;
 
-/// Broker defaults must not delete records before they are read back.
+/// These configs override the broker's defaults, which could delete records before they are read back.
 const DEFAULT_CONFIGS: [(&str, &str); 3] = [
     ("cleanup.policy", "delete"),
     ("retention.bytes", "-1"),
@@ -29,13 +29,13 @@ pub struct TopicOptions {
 /// A topic that the caller creates for one run and deletes afterwards.
 #[derive(Clone, Debug)]
 pub struct TemporaryTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
     /// The number of partitions.
     pub partitions: i32,
     /// The number of replicas of each partition.
     pub replication_factor: i16,
-    /// Its configurations.
+    /// The topic's configurations.
     pub configs: Vec<(String, String)>,
 }
 
@@ -63,7 +63,7 @@ impl TemporaryTopic {
             replication_factor: Some(self.replication_factor),
             configs: self.configs.clone(),
         };
-        // With a random name, only a retry of this request can find that the topic exists.
+        // The name is random, so TOPIC_ALREADY_EXISTS can only mean that this request was retried.
         let created = client.create_topic(&topic).await.map(drop);
         ignore(ErrorCode::TopicAlreadyExists, created)
     }

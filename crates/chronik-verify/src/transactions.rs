@@ -47,7 +47,7 @@ impl TransactionWorkload {
         }
     }
 
-    /// A producer that records its operations as this process. It sends nothing yet.
+    /// Returns a producer that records its operations under the process number `process`. It sends nothing yet.
     pub fn producer(
         &self,
         client: Client,
@@ -58,9 +58,9 @@ impl TransactionWorkload {
         RecordedProducer::new(self, client, process, transactional_id, options)
     }
 
-    /// Once the writers have stopped: reads the input, waits for the groups to process it, awaits
-    /// `stop_processors`, and reads the output and the offsets. `limit` bounds each wait, and must
-    /// exceed the transaction timeout. The error says why the history is incomplete.
+    /// Runs the final steps once the writers have stopped: reads the input, waits for the groups to process it, awaits
+    /// `stop_processors`, and reads the output and the offsets. `limit` bounds each wait, and must exceed the
+    /// transaction timeout. The error says why the history is incomplete.
     pub async fn finish(
         &self,
         client: &Client,
@@ -133,8 +133,8 @@ pub async fn read_to_the_end(
     within(limit, &failure, read).await?
 }
 
-/// Waits for the last stable offsets to reach the current high watermarks, and returns these. `None`
-/// if they do not within `limit`, which is recorded as an anomaly.
+/// Waits for the last stable offsets to reach the current high watermarks, and returns the high watermarks. Returns
+/// `None` if that takes longer than `limit`, which is recorded as an anomaly.
 pub async fn await_stable(
     client: &Client,
     workload: &Workload,

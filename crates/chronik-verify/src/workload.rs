@@ -1,7 +1,7 @@
 //! Producers and readers on one topic that record every send and every record read.
 //!
-//! Each value follows from its process and a sequence number, so readers can verify every byte.
-//! Absent: timeouts and faults. The caller chooses the clients' options and bounds every wait.
+//! Each value is derived from its process and a sequence number, so readers can verify every byte. Absent: timeouts and
+//! faults. The caller chooses the clients' options and bounds every wait.
 
 mod reader;
 
@@ -21,11 +21,11 @@ use crate::history::{Cleanup, Entry, Operation, Outcome, TopicPartition, Transac
 /// A topic under test and its history. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Workload {
-    /// Has the history.
+    /// The recorder that collects the history.
     pub recorder: Recorder,
     /// The topic's name.
     pub topic: String,
-    /// Which records its readers see.
+    /// The isolation level of the workload's readers.
     pub isolation: IsolationLevel,
     /// The source of the records' timestamps.
     pub wall_clock: fn() -> Timestamp,
@@ -36,11 +36,11 @@ pub struct Workload {
 /// How one producer writes.
 #[derive(Clone, Copy, Debug)]
 pub struct Writer {
-    /// Its process in the history.
+    /// The producer's process number in the history.
     pub process: u32,
-    /// The pause after each record. With zero it writes as fast as its buffer drains.
+    /// The pause after each record. With zero, the producer writes as fast as its buffer drains.
     pub interval: Duration,
-    /// Values vary in size up to this.
+    /// The maximum size of a value. Sizes vary from record to record.
     pub value_bytes_max: u64,
 }
 
@@ -106,7 +106,7 @@ impl Workload {
         PartitionId::new(rng.below(self.partitions.unsigned_abs().into()) as i32)
     }
 
-    /// A partition as the history names it.
+    /// Converts a partition id to the form that the history uses.
     pub fn at(&self, partition: PartitionId) -> TopicPartition {
         TopicPartition {
             topic: self.topic.clone(),
@@ -187,12 +187,12 @@ impl Workload {
     }
 }
 
-/// The name in the history of a process's record with this sequence number.
+/// Returns the value that identifies a process's record with this sequence number in the history.
 pub fn value(process: u32, number: u64) -> Value {
     Value(u64::from(process) << 40 | number)
 }
 
-/// The result of a send in the terms of the history.
+/// Converts the result of a send to an outcome and an operation for the history.
 pub fn produced(
     at: TopicPartition,
     value: Value,

@@ -1,7 +1,7 @@
-//! `accept`: runs the parts of an acceptance run, and writes their page.
+//! `accept`: runs the parts of an acceptance run, and writes a page with their results.
 //!
-//! `cargo xtask accept` builds what is needed and calls it. The short form prints the closing line
-//! of a test runner and writes no page. Ends with 0 if no target is missed, else with 1.
+//! `cargo xtask accept` builds the required programs and calls this one. The short form prints a test runner's summary
+//! line and writes no page. Exits with 0 if no target is missed, and with 1 otherwise.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -20,28 +20,28 @@ use clap::builder::PossibleValuesParser;
     args_override_self = true
 )]
 struct Args {
-    /// Which run
+    /// The acceptance run to perform
     #[arg(value_parser = PossibleValuesParser::new(RUNS.iter().map(|run| run.name)))]
     run: String,
-    /// Run this part alone; may be given several times
+    /// Run only this part; may be given several times
     #[arg(long, value_name = "PART")]
     only: Vec<String>,
-    /// Run parts again that were run for this commit
+    /// Rerun parts that already have a result for this commit
     #[arg(long)]
     again: bool,
-    /// Small counts, on the debug build and without a page
+    /// Use small counts and the debug build, and write no results page
     #[arg(long)]
     short: bool,
-    /// Measure Chronik alone
+    /// Measure only Chronik, without the comparison with Kafka
     #[arg(long, conflicts_with = "against_kafka")]
     without_kafka: bool,
     /// Build neither the node nor this program
     #[arg(long = "no-build")]
     _no_build: bool,
-    /// What is accepted: a part that has a result for it is not run again
+    /// The commit under test; a part that has a result for this commit is not run again
     #[arg(long, hide = true, default_value = "unknown")]
     commit: String,
-    /// The folder of the pages, and of the parts' results
+    /// The folder for the results pages and for the results of each part
     #[arg(long, hide = true)]
     output: PathBuf,
     #[command(flatten)]
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// True if no target is missed.
+/// Runs the selected parts. Returns `true` if no target is missed.
 fn accept(args: &Args) -> Result<bool, String> {
     let run = RUNS.iter().find(|run| run.name == args.run);
     let (run, setup) = (run.expect("the name was checked"), &args.setup);
@@ -88,7 +88,7 @@ fn accept(args: &Args) -> Result<bool, String> {
     }
 }
 
-/// The parts asked for.
+/// The parts that the command line selects.
 fn chosen(args: &Args, run: &Run) -> impl Iterator<Item = &'static Part> {
     let asked = |part: &&Part| match args.only.is_empty() {
         true => !args.setup.quick || run.quick.contains(&part.name),
@@ -97,7 +97,7 @@ fn chosen(args: &Args, run: &Run) -> impl Iterator<Item = &'static Part> {
     run.parts.iter().filter(asked)
 }
 
-/// Runs the parts like tests; true if all passed.
+/// Runs the parts and reports them like tests. Returns `true` if all passed.
 fn like_tests(args: &Args, run: &Run, size: Size) -> bool {
     let begun = Instant::now();
     let (mut passed, mut failed) = (0, 0);
@@ -140,7 +140,8 @@ fn carry_out(part: &Part, setup: &Setup, size: Size) -> Result<Outcome, String> 
     (part.run)(setup, size).map_err(|failure| failure.to_string())
 }
 
-/// Runs what has no result for this commit, and writes the page; true if no target is missed.
+/// Runs the parts that have no result for this commit, and writes the results page. Returns `true` if no target is
+/// missed.
 fn long(args: &Args, run: &Run) -> Result<bool, String> {
     let (setup, results) = (&args.setup, &args.output.join("parts").join(run.name));
     let page_path = &args.output.join(format!("{}.md", run.name));
@@ -181,7 +182,7 @@ fn long(args: &Args, run: &Run) -> Result<bool, String> {
         let text = serde_json::to_string_pretty(&finished).map_err(|e| e.to_string())?;
         written(&path, text + "\n")?;
     }
-    // The page has all that is known, whatever was asked for this time.
+    // The page shows every stored result, including results of parts that were not selected this time.
     let known = run
         .parts
         .iter()
@@ -201,7 +202,7 @@ fn stored_at(results: &Path, part: &Part) -> PathBuf {
     results.join(format!("{}.json", part.name))
 }
 
-/// A result that can be read; one that cannot is as good as none.
+/// Reads a stored result. Returns `None` if it is missing or unreadable.
 fn stored(path: &Path) -> Option<Finished> {
     serde_json::from_str(&std::fs::read_to_string(path).ok()?).ok()
 }

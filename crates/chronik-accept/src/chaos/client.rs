@@ -13,10 +13,10 @@
 //! | `acked ID OFFSET` | the record is acknowledged; the offset is negative if it is unknown |
 //! | `assigned MEMBER TOPIC PARTITION` | the consumer will start at the committed offset |
 //! | `read MEMBER TOPIC PARTITION OFFSET VALUE` | the consumer received a record |
-//! | `opening MEMBER` | the member's last share consumer is closed, and its next one has yet to fetch |
+//! | `opening MEMBER` | the member's previous share consumer is closed, and its next one has not fetched yet |
 //! | `accepted TOPIC PARTITION OFFSET` | the broker has confirmed a share consumer's acceptance of the record |
 //! | `left MEMBER` | the consumer is closed |
-//! | `deadlocked MEMBER` | librdkafka stopped on its own locks; a new consumer takes over |
+//! | `deadlocked MEMBER` | librdkafka deadlocked internally; a new consumer takes over |
 //! | `fatal TEXT` | a record was not delivered, or a client cannot continue |
 
 use std::fmt;
@@ -72,13 +72,13 @@ impl Library {
     }
 }
 
-/// A small JVM that logs to standard error.
+/// Returns the command for a small JVM that logs to standard error.
 pub(super) fn java() -> Command {
     let mut java = supervised("java");
     java.args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"])
         .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")
         .arg("-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS")
-        // The JVM's own warnings would go to standard output.
+        // By default the JVM prints its own warnings to standard output, which is reserved for events.
         .args(["-Xlog:disable", "-Xlog:all=warning:stderr"]);
     java
 }
@@ -124,7 +124,8 @@ impl Client {
         let input = program.child.stdin.take().expect("it is piped");
         let (commands, queued) = mpsc::channel();
         let rng = SmallRng::seed_from_u64(seed ^ ((library as u64 + 1) << 48));
-        // A write fails only if the program has exited, which the run's waits report.
+        // The thread's result is ignored: a write fails only if the program has exited, which the run detects and
+        // reports whenever it waits.
         std::thread::spawn(move || write_commands(library, input, &queued, &writing, rng));
         Ok(Self {
             library,
@@ -135,7 +136,7 @@ impl Client {
 
     /// Queues a command; it is written before any later record.
     pub(super) fn command(&self, line: String) {
-        // If the program has exited, the run's waits report that.
+        // The send fails only if the program has exited, which the run detects and reports whenever it waits.
         let _ = self.commands.send(line);
     }
 }

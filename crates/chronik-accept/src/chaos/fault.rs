@@ -37,30 +37,31 @@ pub(super) enum Kind {
     Rebalance,
 }
 
-/// One fault with everything that the seed determines.
+/// One fault, with all the parameters that were drawn from the seed.
 #[derive(Debug)]
 pub(super) enum Fault {
-    /// SIGKILL for one, two or all nodes.
+    /// Sends SIGKILL to one, two or all nodes.
     Kill { nodes: Vec<usize>, down: Duration },
-    /// SIGTERM. A paused follower makes the producers' batches wait for their acknowledgement, so
-    /// that they are sent again after the restart.
+    /// Restarts a node with SIGTERM. Pausing a follower first keeps the producers' batches unacknowledged, so that they
+    /// are sent again after the restart.
     Restart { node: usize, paused: Option<usize> },
-    /// SIGSTOP, for much less or for more than a broker's session timeout.
+    /// Pauses a node with SIGSTOP, either for much less than a broker's session timeout or for longer than it.
     Pause { node: usize, lasts: Duration },
     /// The node is killed and returns with an empty data directory.
     Wipe { node: usize },
-    /// The partition loses one of three replicas, or gets the third back; a node may die meanwhile.
+    /// Removes one of the partition's three replicas, or adds the third back. A node may be killed during the
+    /// reassignment.
     Reassign {
         topic: &'static str,
         partition: i32,
         order: [usize; 3],
         killed: Option<usize>,
     },
-    /// The client programs keep running. A node may miss the deletion and the creation.
+    /// Deletes and re-creates a topic while the client programs keep running. A node may be down during both steps.
     Recreate { down: Option<usize> },
-    /// Deletes this share of each partition; a node may die right afterwards.
+    /// Deletes this percentage of each partition's records. A node may be killed right afterwards.
     DeleteRecords { percent: i64, killed: Option<usize> },
-    /// The producers are idle for longer than their expiration, and all nodes restart.
+    /// The producers stay idle for longer than `producer.id.expiration.ms`, and all nodes restart.
     ExpireProducers,
     /// These members leave and join again in every library, one after the other.
     Rebalance { members: [u32; 2] },
@@ -124,7 +125,7 @@ impl Kind {
 }
 
 impl Fault {
-    /// Returns when all nodes run again, which is before the cluster is healthy.
+    /// Injects the fault. Returns once all nodes are running again, without waiting for the cluster to be healthy.
     pub(super) async fn inject(&self, system: &mut System) -> Result<(), Failure> {
         match *self {
             Self::Kill { ref nodes, down } => {
@@ -212,7 +213,7 @@ async fn reassign(
     system.wait_for(&what, is_complete).await
 }
 
-/// Returns false if the request must be repeated: on a busy machine the controller may have changed.
+/// Sends the reassignment. Returns `false` if it must be retried, because the controller may change on a busy machine.
 async fn submit(
     address: &str,
     request: &AlterPartitionReassignmentsRequest,
@@ -245,7 +246,8 @@ async fn replicas(system: &System, topic: &str, partition: i32) -> Result<Vec<i3
     Ok(replicas.map(|node| node.get()).collect())
 }
 
-/// The consumers are closed meanwhile: no library promises to notice the new topic's offsets.
+/// Deletes and re-creates the topic. Its consumers are closed meanwhile, because no library guarantees that they notice
+/// the new topic's offsets.
 async fn recreate(system: &mut System, down: &[usize]) -> Result<(), Failure> {
     system.drain(&[RECREATED]).await?;
     system.read_back(RECREATED).await?;
@@ -269,8 +271,9 @@ async fn recreate(system: &mut System, down: &[usize]) -> Result<(), Failure> {
     wait_for_producer_state(system, &[RECREATED]).await
 }
 
-/// A partition without state for a producer accepts any first sequence, as in Kafka. If the next fault
-/// held the producer's first batch back, a later one could overtake it, and it would never be delivered.
+/// Waits until every partition has state for every producer. Without that state a partition accepts any first sequence
+/// number, as in Kafka. If the next fault delayed a producer's first batch, a later batch could overtake it, and the
+/// first would never be delivered.
 async fn wait_for_producer_state(system: &mut System, topics: &[&str]) -> Result<(), Failure> {
     for topic in topics {
         let what = format!("every producer to write to every partition of {topic}");
@@ -315,8 +318,9 @@ async fn delete_records(
     system.start_nodes(killed)
 }
 
-/// The expiration is short only while no batch is in flight, because a retry after it would be a
-/// duplicate in Kafka too. A clean shutdown writes the producer snapshots, which applies it.
+/// Expires all producer state. The expiration time is short only while no batch is in flight, because a retry after
+/// expiry would be a duplicate, in Kafka too. The nodes are shut down cleanly, because writing the producer snapshots
+/// applies the expiration.
 async fn expire_producers(system: &mut System) -> Result<(), Failure> {
     system.drain(&TOPICS).await?;
     let (name, cluster) = (PRODUCER_EXPIRATION.to_owned(), ConfigTarget::Cluster);

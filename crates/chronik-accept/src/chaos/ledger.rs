@@ -1,10 +1,10 @@
-//! What the clients sent and received: a history per topic, and the records still under way.
+//! What the clients sent and received: a history per topic, and the records that are still outstanding.
 //!
-//! A record is outstanding until it is acknowledged and every group has read it. The
-//! checker of `chronik-verify` finds losses, duplicates and reordering in the histories. A consumer
-//! may read a record again only after an assignment, and then not below its group's commit.
-//! A share consumer may read a record again, unless its acceptance was confirmed before the consumer
-//! was opened. The libraries fetch ahead, so an older consumer's fetch may have begun before that.
+//! A record is outstanding until it is acknowledged and every group has read it. The checker of `chronik-verify` finds
+//! losses, duplicates and reordering in the histories. A consumer may read a record again only after an assignment, and
+//! even then not below its group's committed offset. A share consumer may read a record again, unless its acceptance
+//! was confirmed before the consumer was opened. Consumers opened earlier are exempt, because the libraries prefetch,
+//! so their fetch may have begun before the confirmation.
 
 #[cfg(test)]
 mod tests;
@@ -27,7 +27,7 @@ use crate::Failure;
 
 /// No record of this topic is ever deleted.
 pub(super) const STEADY: &str = "steady";
-/// The target of DeleteRecords.
+/// The topic that DeleteRecords is sent to.
 pub(super) const TRIMMED: &str = "trimmed";
 /// This topic is deleted and created again.
 pub(super) const RECREATED: &str = "recreated";
@@ -68,15 +68,15 @@ pub(super) enum Event<'a> {
     Fatal(&'a str),
 }
 
-/// Something that fails the run.
+/// A problem that makes the run fail.
 #[derive(Clone, Debug)]
 pub(super) struct Anomaly {
-    /// Since the start of the run.
+    /// When the anomaly occurred, measured from the start of the run.
     pub(super) at: Duration,
     pub(super) text: String,
 }
 
-/// What one library has done.
+/// The progress of one client library.
 #[derive(Debug, Default)]
 pub(super) struct Work {
     sent: u64,
@@ -86,11 +86,11 @@ pub(super) struct Work {
     pub(super) read: BTreeMap<u32, u64>,
     /// Members that have left and not joined again.
     pub(super) left: BTreeSet<u32>,
-    /// Consumers that were replaced. Their groups must still receive every record.
+    /// The number of deadlocked consumers that were replaced. Their groups must still receive every record.
     pub(super) deadlocks: u64,
-    /// Confirmed acceptances of the share group.
+    /// The number of confirmed acceptances in the library's share group.
     pub(super) accepted: u64,
-    /// By share member, the number of those acceptances when its current consumer was opened.
+    /// For each share member, the value of `accepted` when its current consumer was opened.
     accepted_at_opening: BTreeMap<u32, u64>,
 }
 
@@ -110,20 +110,22 @@ pub(super) struct Ledger {
 #[derive(Debug)]
 struct Topic {
     workload: Workload,
-    /// No new record is sent to it.
+    /// Whether sending to the topic is paused.
     is_held: bool,
     /// The partitions in which each library has an acknowledged record.
     written: BTreeSet<(Library, i32)>,
-    /// By partition, the offset of the last DeleteRecords.
+    /// For each partition, the offset of the last DeleteRecords.
     log_starts: BTreeMap<i32, u64>,
-    /// By member process and partition, the next offset; absent until the first read of an assignment.
+    /// The next expected offset, by member process and partition. An entry is absent until the first read after an
+    /// assignment.
     positions: BTreeMap<(u32, i32), u64>,
-    /// By group and partition, an offset that the group is known to have committed.
+    /// An offset that the group is known to have committed, by group and partition.
     commits: BTreeMap<(Library, Protocol, i32), u64>,
-    /// By library, partition and offset, the number of the record's first confirmed acceptance, from 1.
+    /// For each library, partition and offset, the value of `Work::accepted` just after the record's first confirmed
+    /// acceptance. Values start at 1.
     acceptances: BTreeMap<(Library, i32, u64), u64>,
-    /// By member process and partition, the known commit at the time of the assignment. A later
-    /// commit may be the member's own, for records that it has yet to report.
+    /// The known committed offset at the time of the assignment, by member process and partition. A later commit is not
+    /// a valid floor, because it may be the member's own commit for records that it has not reported yet.
     resume_floors: BTreeMap<(u32, i32), u64>,
 }
 
@@ -159,7 +161,7 @@ impl Ledger {
         self.topics[topic].workload.clone()
     }
 
-    /// Registers a new record and returns its id and content; `None` while the topic is held.
+    /// Registers a new record and returns its id and content. Returns `None` while sending to the topic is paused.
     pub(super) fn send(
         &mut self,
         library: Library,
@@ -288,7 +290,7 @@ impl Ledger {
         }
     }
 
-    /// Call before a member joins.
+    /// Records that a member has rejoined. Call this before the member joins.
     pub(super) fn joining(&mut self, library: Library, member: u32) {
         self.work[library as usize].left.remove(&member);
     }
@@ -305,7 +307,7 @@ impl Ledger {
         self.outstanding.values().all(|sent| sent.topic != topic)
     }
 
-    /// Resumes the sending of records to a drained topic whose partitions have forgotten the producers.
+    /// Resumes the sending of records to a drained topic whose partitions have expired their producer state.
     pub(super) fn producers_expired(&mut self, topic: &str) {
         if let Some(topic) = self.topics.get_mut(topic) {
             topic.written.clear();
@@ -330,7 +332,7 @@ impl Ledger {
         start.copied().unwrap_or(0)
     }
 
-    /// Call before DeleteRecords: from now on a consumer may skip to this offset.
+    /// Allows consumers to skip to the offset `before` from now on. Call this before sending DeleteRecords.
     pub(super) fn deleting_records(&mut self, topic: &str, partition: i32, before: u64) {
         if let Some(topic) = self.topics.get_mut(topic) {
             topic.log_starts.insert(partition, before);
@@ -359,7 +361,7 @@ impl Ledger {
         self.deleted.extend(old.map(|old| old.workload));
     }
 
-    /// Fails after any anomaly; a record that is outstanding for longer than `patience` is one.
+    /// Fails if any anomaly has occurred. A record that is outstanding for longer than `patience` counts as an anomaly.
     pub(super) fn check_progress(&mut self, patience: Duration) -> Result<(), Failure> {
         let all = self.outstanding.iter();
         if let Some((id, sent)) = all.min_by_key(|(_, sent)| sent.invoked_ns)
@@ -475,7 +477,7 @@ impl Topic {
         let (process, offset) = (process(library, member), read.offset);
         let at = self.workload.at(PartitionId::new(partition));
         let position = match Protocol::of(member) {
-            // Its records come in any order.
+            // A share consumer receives records in any order, so it has no position.
             Protocol::Share => None,
             _ => self.positions.insert((process, partition), offset + 1),
         };
@@ -489,7 +491,7 @@ impl Topic {
         let log_start = self.log_starts.get(&partition).copied().unwrap_or(0);
         let sought = match position {
             None => Some(offset),
-            // The records in between may be deleted.
+            // The consumer may skip ahead, because the records below the log start offset may have been deleted.
             Some(position) if position < log_start => Some(offset.clamp(position, log_start)),
             Some(_) => None,
         };
@@ -521,7 +523,8 @@ pub(super) fn any_partition(rng: &mut impl Rng) -> (&'static str, i32) {
     (topic, rng.random_range(0..PARTITIONS))
 }
 
-/// A process of the history: 10, 20 and 30 are the producers, and each one's members follow it.
+/// Returns a process number for the history. The libraries' producers are 10, 20 and 30, and a group member adds its
+/// own number to that.
 fn process(library: Library, member: u32) -> u32 {
     10 * (library as u32 + 1) + member
 }

@@ -1,23 +1,24 @@
-//! The group members that each client library runs, by their numbers, and their groups.
+//! The numbered group members that each client library runs, and their groups.
 
 use std::fmt;
 
 use super::client::Library;
 use super::ledger::{RECREATED, STEADY, TRIMMED};
 
-/// A classic group for the topics that stay.
+/// The members of the classic group that reads `STEADY` and `TRIMMED`.
 pub(super) const STEADY_MEMBERS: [u32; 2] = [1, 2];
-/// A classic group for the other topic.
+/// The only member of the classic group that reads `RECREATED`.
 pub(super) const RECREATED_MEMBER: u32 = 3;
-/// A group of the consumer protocol for the topics that stay.
+/// The members of the consumer-protocol group that reads `STEADY` and `TRIMMED`.
 pub(super) const CONSUMER_MEMBERS: [u32; 2] = [4, 5];
-/// A share group for the topics that stay.
+/// The members of the share group that reads `STEADY` and `TRIMMED`.
 pub(super) const SHARE_MEMBERS: [u32; 2] = [6, 7];
-/// A member of each group that commits offsets of the topics that stay.
+/// One member of each group that commits offsets for `STEADY` and `TRIMMED`.
 pub(super) const COMMITTING_MEMBERS: [u32; 2] = [STEADY_MEMBERS[0], CONSUMER_MEMBERS[0]];
 
-/// How long each share member uses a consumer before it opens a new one. The first outlasts faults.
-/// The second often has a consumer whose fetches are known to begin after the latest acceptances.
+/// How long each share member uses a consumer before it opens a new one. The first member's consumer lives long enough
+/// to go through faults. The second member reopens often, so that its fetches are known to begin after the latest
+/// acceptances.
 const SHARE_CONSUMER_SECONDS: [u32; 2] = [60, 3];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -1,8 +1,8 @@
-//! One of three nodes with default settings gets a fault that does not end (I22). Each node has a network namespace.
-//! `combined` has the cases with load or several faults.
+//! Gives one of three nodes with default settings a lasting fault (I22). Each node has its own network namespace. The
+//! cases with load or with several faults are in `combined`.
 //!
 //! ```text
-//! new cluster ─► clients work ─► fault ─► no record is held up after the bound ─► the status names the fault
+//! new cluster ─► clients work ─► fault ─► no record is delayed past the time bound ─► the status names the fault
 //!             ─► repair ─► healthy
 //! ```
 
@@ -26,55 +26,56 @@ use super::processes::Program;
 use crate::Failure;
 
 const INTERNAL_PORT: u16 = 9192;
-/// How long the clients are watched after the bound.
+/// How long the clients are observed after the outage's time bound has passed.
 const OBSERVATION: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// A fault. It strikes a node that is not the controller, unless its name says so.
+/// A lasting fault. It affects a node that is not the controller, unless its name says otherwise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(super) enum Outage {
     ControllerPortClosed,
-    /// The first name server is silent, and then the controller restarts
+    /// The first name server stops responding, and then the controller restarts
     SlowDns,
     PortClosed,
     PortRefused,
     LargePackets,
     ControllerLargePackets,
     LinkCut,
-    /// The node loses its peers, and its clients use no other node
+    /// The node is cut off from the other nodes, and its clients use no other node
     Isolated,
-    /// The same, while the consumers wait for empty partitions on the other nodes
+    /// Like isolated, while the consumers also wait on empty partitions on the other nodes
     IsolatedBesideIdle,
-    /// 20 % on one link
+    /// One link loses 20 % of its packets
     Loss,
-    /// 1 Mbit/s on one link
+    /// One link is limited to 1 Mbit/s
     SlowLink,
-    /// For 3 s in every 8
+    /// The node's disk stalls for 3 s out of every 8
     DiskStalls,
-    /// 5 % on one link, for which nothing may move
+    /// One link loses 5 % of its packets, which must not make any node step aside
     LightLoss,
-    /// Five minutes with busy cores, for which nothing may move
+    /// All cores are busy for five minutes, which must not make any node step aside
     Saturated,
-    /// The two other nodes vanish, and a consumer reads from this one
+    /// Two nodes are disconnected, and a consumer reads from the remaining node
     LastSurvivor,
     /// Twelve consumers replay a partition, and all nodes have links of 40 Mbit/s
     Replay,
     /// All links between the nodes fail for 12 s
     AllLinks,
-    /// Of five nodes, two lose their link, and then the controller dies, which shares a partition with each
+    /// Two of five nodes lose the link between them. Then the controller, which shares a partition with each of the
+    /// two, is killed
     UnrelatedLink,
-    /// One node's disk is slow, and then another's port closes
+    /// One node's disk is slow, and then another node's internal port is blocked
     DiskThenPort,
-    /// The same in the other order
+    /// One node's internal port is blocked, and then another node's disk is slow
     PortThenDisk,
-    /// Of five nodes, the controller and one more are cut off
+    /// The controller and one more node are cut off from the other three of five nodes
     Zone,
-    /// The controller dies beside a slow disk
+    /// The controller is killed while another node's disk is slow
     DeathBesideSlowDisk,
 }
 
 impl Outage {
-    /// `None` for a single fault of one node.
+    /// Returns the combined case for this outage, or `None` if it is a single fault of one node.
     const fn combined(self) -> Option<Combined> {
         Some(match self {
             Self::Replay => Combined::Replay,
@@ -100,7 +101,7 @@ impl Outage {
         })
     }
 
-    /// What the status has to say.
+    /// The text that `chronik cluster status` must report for this outage.
     const fn finding(self) -> &'static str {
         match self {
             Self::ControllerPortClosed
@@ -179,7 +180,7 @@ fn require(holds: bool, otherwise: String) -> Result<(), Failure> {
     }
 }
 
-/// A cluster whose nodes know each other by name.
+/// A cluster whose nodes find each other by host name, together with its name servers.
 struct Site<'a> {
     options: &'a Options,
     cluster: Cluster,
@@ -242,7 +243,8 @@ impl<'a> Site<'a> {
             .expect("the cluster is in a network")
     }
 
-    /// The output of a command that knows only one node. An unhealthy status is no failure.
+    /// Runs a `chronik` command with `node` as its only bootstrap server, and returns the output. A `cluster status`
+    /// that reports an unhealthy cluster is not a failure.
     fn command(&self, node: usize, words: &str) -> Result<String, Failure> {
         let mut command = Command::new(&self.options.binary);
         command
@@ -281,7 +283,7 @@ impl<'a> Site<'a> {
         } else {
             controller % 3 + 1
         };
-        // A fault of one link is between `sick` and `peer`.
+        // A fault that affects a single link is injected between `faulty` and `peer`.
         let [peer, third] = [sick % 3 + 1, (sick + 1) % 3 + 1];
         let (partitions, written) = match outage {
             Outage::Isolated | Outage::LastSurvivor => (1, 1),
@@ -375,7 +377,7 @@ impl<'a> Site<'a> {
                 self.cluster.take(sick)?.kill()?;
                 return Ok(self.cluster.spawn(sick)?);
             }
-            // `suffer` and `combined` inject the others.
+            // `run_under_outage` and the `combined` module inject the remaining faults.
             _ => return Ok(()),
         };
         Ok(links
@@ -383,7 +385,7 @@ impl<'a> Site<'a> {
             .try_for_each(|(from, to)| self.network().filter(*from, *to, &rule))?)
     }
 
-    /// Keeps the clients working, and runs the programs that a fault needs.
+    /// Keeps the clients working during the outage, and runs the programs that cause CPU load or disk stalls.
     fn suffer(&self, outage: Outage, sick: usize, traffic: &mut Traffic) -> Result<(), Failure> {
         let end = Instant::now() + outage.bound() + OBSERVATION;
         let start = |name: &str, args: &[&str]| {

@@ -13,10 +13,10 @@ use crate::{Failure, Setup};
 
 /// The settings of the nodes in both kinds of run.
 const SETTINGS: [(&str, &str); 6] = [
-    // Otherwise a producer would create the deleted topic again.
+    // Auto-creation is off, because a producer would otherwise create the deleted topic again.
     ("auto.create.topics.enable", "false"),
     ("group.initial.rebalance.delay.ms", "300"),
-    // Producers can expire on a node that a fault has just restarted.
+    // A short check interval lets producers expire on a node that a fault has just restarted.
     ("producer.id.expiration.check.interval.ms", "25"),
     // Small files, so that the light load rolls segments and causes checkpoints.
     ("log.segment.bytes", "1048576"),
@@ -24,7 +24,7 @@ const SETTINGS: [(&str, &str); 6] = [
     ("chronik.checkpoint.max.bytes", "8388608"),
 ];
 
-/// Starts the nodes, with these settings too, and waits until they form a cluster.
+/// Starts the nodes with `settings` in addition to `SETTINGS`, and waits until they form a cluster.
 pub(super) async fn start_cluster(
     options: &Options,
     settings: &[(&str, &str)],
@@ -37,7 +37,7 @@ pub(super) async fn start_cluster(
         ..Setup::default()
     };
     let mut cluster = Cluster::of(&setup, System::Chronik, "node")?;
-    // Until the run has passed.
+    // The data is kept for debugging unless the run passes.
     cluster.keep_data(true);
     for id in NODES {
         let launcher = cluster.nodes.launcher_mut(index(id)).supervised();
@@ -66,7 +66,7 @@ pub(super) fn check_running<'a>(
     programs.into_iter().try_for_each(Program::check_running)
 }
 
-/// A running program. It is killed when dropped, and all its events are delivered by then.
+/// A running program. Dropping it kills the program and waits until all its events are delivered.
 #[derive(Debug)]
 pub(super) struct Program {
     name: String,
@@ -75,7 +75,7 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// Starts it in the run's directory; its standard error is appended to `NAME.log` there.
+    /// Starts the program in the run's directory, and appends its standard error to `NAME.log` there.
     pub(super) fn start(
         name: String,
         command: &mut Command,

@@ -8,15 +8,15 @@ use super::client::Library;
 use super::fault::Kind;
 use super::ledger::{Anomaly, Ledger};
 
-/// How many faults before the first anomaly are shown, and how many further anomalies.
+/// How many faults before the first anomaly are shown, and also how many further anomalies are shown.
 const CONTEXT: usize = 4;
 
 /// A fault and when it began.
 #[derive(Debug)]
 pub(super) struct Injected<K = Kind> {
-    /// Since the start of the run.
+    /// When the fault began, measured from the start of the run.
     at: Duration,
-    /// Since 1970, to find the moment in the logs.
+    /// The wall-clock time since the Unix epoch, for finding the fault in the logs.
     wall: Duration,
     kind: K,
     description: String,
@@ -45,7 +45,7 @@ impl<K> fmt::Display for Injected<K> {
     }
 }
 
-/// The number of faults, in all and of each kind.
+/// Formats the number of faults, in total and by kind.
 pub(super) fn counts<K: PartialEq + fmt::Debug>(faults: &[Injected<K>], kinds: &[K]) -> String {
     let count = |kind: &K| {
         let count = faults.iter().filter(|fault| fault.kind == *kind).count();
@@ -72,7 +72,8 @@ pub(super) fn summary(ledger: &Ledger, faults: &[Injected]) -> String {
     text
 }
 
-/// `anomalies` is sorted by time and not empty. `flags` repeat the run.
+/// Formats the report of a failed run. `anomalies` must be sorted by time and not empty. `flags` are the command-line
+/// flags that repeat the run.
 pub(super) fn failure<K>(
     anomalies: &[Anomaly],
     faults: &[Injected<K>],

@@ -1,4 +1,5 @@
-//! The order of a chaos run's faults: rounds that have every kind once. The first round always completes.
+//! The order of a chaos run's faults. Faults come in rounds, each of which has every kind once. The first round always
+//! completes.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ pub(super) struct Rounds<K: 'static> {
     /// The rest of the current round.
     left: Vec<K>,
     drawn: usize,
-    /// Since the start of the run.
+    /// When to stop drawing faults, measured from the start of the run.
     end: Duration,
 }
 

@@ -24,18 +24,19 @@ use crate::load::{connect, in_time};
 
 pub(super) const NODES: [usize; 3] = [1, 2, 3];
 
-/// The process that reads a topic back, in the history.
+/// The history's process number for the reader that reads a topic back.
 const FINAL_READER: u32 = 1;
 
-/// A rebalance can wait for a session of 45 s, the clients' default, and the next fault can repeat that.
+/// The timeout of every wait. A rebalance can wait for the clients' default session timeout of 45 s, and the next fault
+/// can cause the same wait again.
 pub(super) const PATIENCE: Duration = Duration::from_secs(150);
-/// No fault begins while a record has been outstanding for longer. Each failover restarts the session
-/// of a dead member, so an unbroken series of faults could use up `PATIENCE` in a correct cluster.
+/// No fault begins while a record has been outstanding for longer than this. Each failover restarts the session of a
+/// dead member, so an unbroken series of faults could use up `PATIENCE` even in a correct cluster.
 const BACKLOG_AGE_MAX: Duration = Duration::from_secs(15);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Members learn of assignments promptly, and the share consumers that faults keep from closing
-/// cleanly do not hold their partitions and records for long.
+/// Short intervals and timeouts, so that members learn of assignments promptly, and so that a share consumer that
+/// cannot close cleanly during a fault does not hold its partitions and records for long.
 const GROUP_SETTINGS: [(&str, &str); 9] = [
     ("group.consumer.min.heartbeat.interval.ms", "500"),
     ("group.consumer.heartbeat.interval.ms", "500"),
@@ -45,7 +46,7 @@ const GROUP_SETTINGS: [(&str, &str); 9] = [
     ("group.share.session.timeout.ms", "10000"),
     ("group.share.min.record.lock.duration.ms", "10000"),
     ("group.share.record.lock.duration.ms", "10000"),
-    // A record whose every delivery is lost would be archived unread.
+    // The limit is high, because a record would be archived unread if faults lost all its deliveries.
     ("group.share.delivery.count.limit", "10"),
 ];
 
@@ -102,7 +103,7 @@ impl System {
         Ok(system)
     }
 
-    /// Kills the clients, and returns the ledger as it was before.
+    /// Kills the clients, and returns the ledger as it was before they were killed.
     pub(super) fn stop(self) -> (Ledger, Cluster) {
         let ledger = std::mem::replace(&mut *self.ledger.lock(), Ledger::new(self.started));
         (ledger, self.cluster)
@@ -184,13 +185,13 @@ impl System {
             configs: vec![("min.insync.replicas".to_owned(), "2".to_owned())],
         };
         match self.admin.create_topic(&topic).await {
-            // A retry finds the topic of the first attempt.
+            // TOPIC_ALREADY_EXISTS is accepted, because a retry finds the topic that the first attempt created.
             Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error.into()),
             _ => self.wait_for_topic(name, true).await,
         }
     }
 
-    /// Waits until the metadata of every running node has the topic, or lacks it.
+    /// Waits until the metadata of every running node has the topic or, if `exists` is false, no longer has it.
     async fn wait_for_topic(&mut self, name: &str, exists: bool) -> Result<(), Failure> {
         let first = (name.to_owned(), 0);
         let all_agree = async |system: &Self| {
@@ -245,17 +246,18 @@ impl System {
             .await
     }
 
-    /// Deletes a topic and waits until every running node has applied that.
+    /// Deletes a topic and waits until every running node has applied the deletion.
     pub(super) async fn delete_topic(&mut self, name: &str) -> Result<(), Failure> {
         let unknown = Some(ErrorCode::UnknownTopicOrPartition);
         match self.admin.delete_topic(name).await {
-            // A retry does not find the topic that the first attempt deleted.
+            // UNKNOWN_TOPIC_OR_PARTITION is accepted, because a retry does not find the topic that the first attempt
+            // deleted.
             Err(error) if error.code() != unknown => Err(error.into()),
             _ => self.wait_for_topic(name, false).await,
         }
     }
 
-    /// Waits for a new acknowledgement of every producer in each topic, holds the topics, and waits
+    /// Waits until every producer gets a new acknowledgement in each topic, pauses sending to the topics, and waits
     /// until none of their records is outstanding.
     pub(super) async fn drain(&mut self, topics: &[&str]) -> Result<(), Failure> {
         let acked = |ledger: &Ledger, (library, topic): (Library, &str)| {
@@ -280,8 +282,8 @@ impl System {
             .await
     }
 
-    /// Reads a drained topic into its history, which shows what the leaders have lost since the
-    /// groups read it. Returns each partition's offsets.
+    /// Reads a drained topic into its history, to reveal any records that the leaders have lost since the groups read
+    /// them. Returns each partition's offset range.
     pub(super) async fn read_back(
         &self,
         topic: &str,
@@ -310,7 +312,7 @@ impl System {
         Ok(ranges)
     }
 
-    /// Notes the committed offsets, below which no member may resume from now on.
+    /// Records the current committed offsets. From now on, no member may resume below them.
     pub(super) async fn sample_commits(&self) -> Result<(), Failure> {
         for (library, member) in committing_members() {
             let group = group(library, member);
@@ -324,8 +326,8 @@ impl System {
         Ok(())
     }
 
-    /// After the last fault: every producer still writes, every group receives all records and commits
-    /// the end of the topic that is never trimmed, and the logs still have everything.
+    /// Checks, after the last fault, that every producer can still write, that every group receives all records and
+    /// commits the end offsets of `STEADY`, and that the logs still have every record.
     pub(super) async fn verify_end(&mut self) -> Result<(), Failure> {
         self.drain(&TOPICS).await?;
         self.read_back(TRIMMED).await?;
@@ -379,7 +381,7 @@ impl System {
     }
 }
 
-/// A member of each group that commits offsets of the topics that stay, in every library.
+/// For every library, one member of each group that commits offsets for `STEADY` and `TRIMMED`.
 fn committing_members() -> impl Iterator<Item = (Library, u32)> {
     let of_library = |library| COMMITTING_MEMBERS.map(|member| (library, member));
     Library::ALL.into_iter().flat_map(of_library)

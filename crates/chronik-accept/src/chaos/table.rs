@@ -1,4 +1,5 @@
-//! The table of a topic that is compacted at once. It must get a row for every record, also each tombstone (I21).
+//! Checks the table of a topic that is compacted as early as possible. The table must get a row for every record,
+//! including each tombstone (I21).
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::Failure;
 
 const TOPIC: &str = "compacted-table";
 const PARTITIONS: i32 = 3;
-/// Its interval is longer than the cleaner's, so that compaction would be first.
+/// The table's interval is longer than the log cleaner's, so that compaction would run first if nothing held it back.
 const CONFIGS: [(&str, &str); 6] = [
     ("cleanup.policy", "compact"),
     ("segment.ms", "1"),
@@ -42,7 +43,7 @@ impl Table {
         Ok(Self { acknowledged: 0 })
     }
 
-    /// Three records of one key to each partition.
+    /// Writes three records with the same key to each partition.
     pub(super) async fn write(&mut self, system: &System) -> Result<(), Failure> {
         let producer = Producer::new(system.admin.clone(), ProducerOptions::default()).await?;
         for _ in 0..3 * PARTITIONS {

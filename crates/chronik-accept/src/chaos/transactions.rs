@@ -1,5 +1,5 @@
-//! The chaos run with transactions: applications copy one topic to their own, exactly once, while nodes
-//! and applications are killed and paused.
+//! The chaos run with transactions: each application copies the input topic to its own output topic, exactly once,
+//! while nodes and applications are killed and paused.
 //!
 //! ```text
 //! observer ─► input ─► each application ─► its output topic ─► observer (read_committed) ─► tally
@@ -30,7 +30,7 @@ use super::rounds::Rounds;
 use crate::Failure;
 use crate::cluster::NODES;
 
-/// No fault begins while an older input lacks its output, so that a series of faults cannot starve an
+/// No fault begins while an input older than this still lacks its output, so that a series of faults cannot starve an
 /// application in a correct cluster.
 const BACKLOG_AGE_MAX: Duration = Duration::from_secs(8);
 
@@ -44,7 +44,8 @@ enum Kind {
     PauseApplications,
 }
 
-/// One fault with everything that the seed determines. An instance number applies to every application.
+/// One fault, with all the parameters that were drawn from the seed. An instance number selects that instance of every
+/// application.
 #[derive(Debug)]
 enum Fault {
     Kill {
@@ -59,7 +60,8 @@ enum Fault {
         node: i32,
         lasts: Duration,
     },
-    /// Longer than a member's session, and often than its transaction's timeout: it returns as a zombie.
+    /// Pauses an instance for longer than its session timeout, and often longer than its transaction timeout, so that
+    /// it resumes as a zombie.
     PauseApplications {
         instance: usize,
         lasts: Duration,
@@ -157,7 +159,7 @@ impl Kind {
 }
 
 impl Fault {
-    /// Returns when all processes run again, which is before the cluster is healthy.
+    /// Injects the fault. Returns once all processes are running again, without waiting for the cluster to be healthy.
     async fn inject(&self, system: &mut System<'_>) -> Result<(), Failure> {
         system.check()?;
         match self {

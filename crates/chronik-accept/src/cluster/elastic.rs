@@ -55,7 +55,7 @@ impl<'a> Elastic<'a> {
         Ok(())
     }
 
-    /// Hands a running node to the caller, to kill it or to wait for its exit.
+    /// Hands a running node over to the caller, which can then kill it or wait for its exit.
     pub(crate) fn take(&mut self, id: i32) -> Result<Node, Failure> {
         self.nodes.remove(&id).ok_or_else(|| not_running(id))
     }
@@ -78,7 +78,7 @@ impl<'a> Elastic<'a> {
         addresses.collect::<Vec<_>>().join(",")
     }
 
-    /// The commands, through the running nodes.
+    /// Returns a runner for `chronik` commands that bootstraps from the running nodes.
     pub(crate) fn cli(&self) -> Cli<'a> {
         Cli {
             binary: self.setup.chronik(),

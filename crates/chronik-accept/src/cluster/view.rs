@@ -1,4 +1,4 @@
-//! What a node tells clients about the cluster, and a watch over what all of them tell.
+//! One node's view of the cluster metadata, and a watcher that checks whether the views of all nodes agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -13,25 +13,25 @@ use tokio::sync::watch;
 use crate::Failure;
 use crate::requests::metadata_request;
 
-/// The newest version that names topics by their names alone.
+/// The newest Metadata version that identifies topics by name alone.
 const METADATA: i16 = 9;
 const DESCRIBE_QUORUM: i16 = 0;
-/// A node that does not answer for this long does not count as one that tells something else.
+/// The timeout for a node's response. A node that times out is left out of a sample, and does not count as disagreeing.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// Between two samples of a watch.
+/// The interval between two samples of the watcher.
 const SAMPLE: Duration = Duration::from_millis(20);
-/// After a change, for all nodes to tell the same.
+/// How long after a change the nodes may take to return the same metadata.
 const AGREE_MAX: Duration = Duration::from_secs(1);
 
-/// Brokers, topics and leaders, as one node tells them.
+/// The brokers, topics and leaders in one node's Metadata response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct View {
     pub(crate) brokers: BTreeMap<i32, String>,
-    /// By topic and number.
+    /// The partitions, by topic name and partition index.
     pub(crate) partitions: BTreeMap<(String, i32), Led>,
 }
 
-/// One partition.
+/// A partition's leader, and the sizes of its replica set and ISR.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Led {
     pub(crate) leader: Option<i32>,
@@ -40,12 +40,12 @@ pub(crate) struct Led {
 }
 
 impl View {
-    /// Asks a node over a connection of its own.
+    /// Requests the metadata of all topics from a node, over a new connection.
     pub(crate) async fn ask(address: &str) -> Result<Self, Failure> {
         Self::over(&connect(address).await?).await
     }
 
-    /// The same for one topic.
+    /// Requests the metadata of one topic from a node, over a new connection.
     pub(crate) async fn of_topic(address: &str, topic: &str) -> Result<Self, Failure> {
         let (connection, request) = (connect(address).await?, metadata_request(topic));
         Ok(Self::of(&connection.call(&request, METADATA).await?))
@@ -80,12 +80,13 @@ impl View {
         }
     }
 
-    /// Who leads a partition.
+    /// Returns the leader of a partition, if it has one.
     pub(crate) fn leader(&self, topic: &str, partition: i32) -> Option<i32> {
         self.partitions.get(&(topic.to_owned(), partition))?.leader
     }
 
-    /// What has to be the same everywhere: who is in sync may change at any moment.
+    /// Returns the part of the view that all nodes must agree on: brokers and leaders. The ISR is left out, because it
+    /// may change at any moment.
     fn agreed(&self) -> Agreed {
         let leader = |(at, led): (&(String, i32), &Led)| (at.clone(), led.leader);
         (
@@ -97,7 +98,7 @@ impl View {
 
 type Agreed = (BTreeMap<i32, String>, BTreeMap<(String, i32), Option<i32>>);
 
-/// Who leads the metadata log, as a node tells.
+/// Returns the leader of the metadata log, according to the node at `address`.
 pub(super) async fn controller(address: &str) -> Result<i32, Failure> {
     let log = describe_quorum_request::TopicData {
         topic_name: "__cluster_metadata".into(),
@@ -127,20 +128,21 @@ async fn connect(address: &str) -> Result<Connection, Failure> {
     Ok(Connection::connect_with(address, options).await?)
 }
 
-/// What goes on in a cluster under a watch.
+/// What the test is currently doing to the watched cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Phase {
-    /// Something is done to it that takes its time, such as a start: whatever a node tells anew, or that it
-    /// begins or ceases to answer, is a change.
+    /// A slow operation, such as a node start, is in progress. Nodes must agree within [`AGREE_MAX`] of the last
+    /// change: a node returned different metadata, or started or stopped responding.
     Busy,
-    /// Nothing has been done to it since then: a node that tells anything anew after [`AGREE_MAX`] is late.
+    /// The cluster has been left alone since `since`. Nodes must agree within [`AGREE_MAX`] of that time, and later
+    /// changes do not extend the deadline.
     Quiet { since: Instant },
-    /// The watch is to end.
+    /// The watcher must stop.
     Over,
 }
 
 impl Phase {
-    /// Whether nodes have to agree in a sample that begins `now`; `changed` is when one last told anything anew.
+    /// Whether the nodes must agree in a sample that begins at `now`. `changed` is when any node's view last changed.
     fn must_agree(self, changed: Instant, now: Instant) -> bool {
         let since = match self {
             Self::Quiet { since } => since,
@@ -150,19 +152,19 @@ impl Phase {
     }
 }
 
-/// What a watch has seen.
+/// What the watcher observed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Watched {
-    /// Samples of at least two nodes that had to be alike.
+    /// The number of samples in which at least two nodes responded and were required to agree.
     pub(crate) samples: usize,
-    /// In how many of them the nodes differed, and how first.
+    /// `differing` counts the samples in which the nodes disagreed, and `first` describes the first of them.
     pub(crate) differing: usize,
     pub(crate) first: Option<String>,
-    /// Changes of what a node tells.
+    /// How often a node's view changed.
     pub(crate) changes: usize,
 }
 
-/// Asks all nodes again and again until it is over.
+/// Polls the metadata of all nodes and compares it, until the phase is `Phase::Over`.
 pub(crate) async fn watch_over(addresses: Vec<String>, phase: watch::Receiver<Phase>) -> Watched {
     let mut lanes: Vec<Lane> = addresses.into_iter().map(Lane::new).collect();
     let (mut watched, mut changed) = (Watched::default(), Instant::now());
@@ -180,7 +182,8 @@ pub(crate) async fn watch_over(addresses: Vec<String>, phase: watch::Receiver<Ph
             }
             told.extend(agreed.map(|agreed| (lane.address.clone(), agreed)));
         }
-        // What was done meanwhile, only those may know that were asked last.
+        // A sample is discarded if the phase changed meanwhile, because only the nodes polled last may have seen the
+        // new operation.
         if *phase.borrow() == during && during.must_agree(changed, begun) {
             watched.take(&told);
         }
@@ -189,7 +192,7 @@ pub(crate) async fn watch_over(addresses: Vec<String>, phase: watch::Receiver<Ph
 }
 
 impl Watched {
-    /// Several watches as one.
+    /// Adds up the results of several watchers.
     pub(crate) fn total(watches: Vec<Self>) -> Self {
         let mut total = Self::default();
         for one in watches {
@@ -201,7 +204,7 @@ impl Watched {
         total
     }
 
-    /// How many samples differ, in words.
+    /// Describes in how many samples the nodes disagreed.
     pub(crate) fn told(&self) -> String {
         let Self {
             samples,
@@ -225,7 +228,7 @@ impl Watched {
     }
 }
 
-/// One node under a watch.
+/// Polls the metadata of one node for the watcher.
 struct Lane {
     address: String,
     connection: Option<Connection>,
@@ -241,8 +244,9 @@ impl Lane {
         }
     }
 
-    /// What it tells now, if it does, and whether that is new: a node that comes back tells at first
-    /// what it knew when it went.
+    /// Returns whether the node's view has changed since the last poll, and the view itself if the node responds.
+    /// Responding again counts as a change, because a returning node first serves the metadata that it had when it
+    /// left.
     async fn ask(&mut self) -> (bool, Option<Agreed>) {
         if self.connection.as_ref().is_none_or(Connection::is_closed) {
             self.connection = connect(&self.address).await.ok();

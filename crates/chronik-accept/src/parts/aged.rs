@@ -1,12 +1,15 @@
-//! An old cluster: whether any cost grows with what it has accumulated, and whether a producer on another
-//! topic notices.
+//! An aged cluster: checks whether any cost grows with the data that the cluster has accumulated, and whether a
+//! producer on another topic is affected.
 //!
-//! One cluster grows in three stages, and is measured after each: a tenth of everything, then the large
-//! log alone at full size, then everything.
+//! One cluster grows in three stages, and is measured after each: first everything is at a tenth of full size, then
+//! only the large log is at full size, and finally everything is.
 //!
-//! - `growth`: what the cluster holds, and how it gets there. - `sending`: requests in bulk.
-//! - `queries`, `operations`: what is measured. - `costs`: how it is judged.
-//! - `steady`: the producer on another topic. - `saturator`: a load on the disk and all processors.
+//! - `growth`: the data that the cluster holds, and how it is created.
+//! - `sending`: sends requests in bulk.
+//! - `queries`, `operations`: the measurements.
+//! - `costs`: compares the measurements between sizes.
+//! - `steady`: the producer on another topic.
+//! - `saturator`: a load on the disk and all processors.
 
 mod costs;
 mod growth;
@@ -47,10 +50,10 @@ counts as that floor.
 
 ";
 
-/// Two replicas each, on [`LEADER`] and [`FOLLOWER`].
+/// These topics have two replicas each, on [`LEADER`] and [`FOLLOWER`].
 const LARGE: &str = "large";
 const PRODUCERS: &str = "producers";
-/// One replica, on [`LEADER`].
+/// This topic has one replica, on [`LEADER`].
 const LOCAL: &str = "local";
 const STEADY: &str = "steady";
 
@@ -60,9 +63,9 @@ const FOLLOWER: i32 = 2;
 /// The node that never stops.
 const WITNESS: i32 = 3;
 
-/// The default would take more than three minutes for the large log.
+/// The throttle for replica moves. With the default, moving the large log would take more than three minutes.
 const MOVE_BYTES_PER_SECOND: &str = "250000000";
-/// The three nodes share one disk, and the default would keep a GiB of it unused.
+/// A small disk reserve, because the three nodes share one disk and the default would keep a GiB of it unused.
 const DISK_RESERVE_BYTES: &str = "67108864";
 const SCALE_MIN: f64 = 0.01;
 const SATURATED_START_MAX: Duration = Duration::from_secs(20);
@@ -120,7 +123,7 @@ async fn measure(setup: &Setup, size: Size, scale: f64) -> Result<Outcome, Failu
     Ok(outcome)
 }
 
-/// Fails at once instead of after minutes.
+/// Checks the free disk space up front, so that the run fails at once instead of after minutes.
 fn check_disk_space(setup: &Setup, full: Age) -> Result<(), Failure> {
     let (needed, available) = (full.disk_bytes(), available_bytes(&setup.work)?);
     if needed <= available {
@@ -174,7 +177,7 @@ impl<'a> Aged<'a> {
         Steady::start(self.cluster.bootstrap(), STEADY).await
     }
 
-    /// Waits until all replicas are in sync, and the preferred ones lead.
+    /// Waits until all replicas are in sync, and the preferred replicas are the leaders.
     async fn settle(&self) -> Result<(), Failure> {
         let client = connect(self.cluster.address(WITNESS)).await?;
         let leads = |view: &View| {
@@ -184,7 +187,7 @@ impl<'a> Aged<'a> {
         self.cluster.whole().await?;
         let led = async {
             loop {
-                // An election may fail, or a busy node may lose its partitions again.
+                // The election is repeated, because it may fail, or a busy node may lose its leaderships again.
                 let elected = client.elect_leaders(false, None).await;
                 if self.cluster.whole().await?.iter().all(leads) && elected.is_ok() {
                     return Ok(());
@@ -202,7 +205,7 @@ impl<'a> Aged<'a> {
         Ok(begun.elapsed())
     }
 
-    /// The process of [`LEADER`].
+    /// The process id of [`LEADER`].
     fn pid(&self) -> Result<u32, Failure> {
         Ok(self.cluster.nodes.node(index(LEADER))?.pid())
     }
@@ -218,7 +221,7 @@ impl<'a> Aged<'a> {
         }
     }
 
-    /// A number of bytes of the full run, at this run's scale.
+    /// Scales a byte count of the full-size run to this run's scale. The result is at least `least`.
     fn scaled(&self, bytes: u64, least: u64) -> u64 {
         least.max((bytes as f64 * self.scale) as u64)
     }

@@ -1,9 +1,9 @@
-//! What a node does beside its clients' work may not make them wait: the same steady load on two
-//! nodes in turn, one with nothing else to do, one with checkpoints, rolling segments, retention
-//! and compaction all the time.
+//! Checks that a node's background work does not delay its clients. The same steady load runs on two nodes in turn: a
+//! quiet node with nothing else to do, and a busy node that constantly checkpoints, rolls segments, applies retention
+//! and compacts.
 //!
-//! The quiet node has a journal that holds the whole run, filled beforehand: it needs no checkpoint.
-//! The node that is not measured stands still, and what was written is on the disk before the next.
+//! The quiet node needs no checkpoint, because its journal is preallocated and large enough for the whole run. The node
+//! that is not being measured is paused, and dirty pages are written back before each measurement.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,13 +21,13 @@ use crate::{Failure, Outcome, Setup, Size, bench};
 
 const TIMES_MAX: u32 = 2;
 
-/// A topic that is deleted from, and one that is overwritten: name, partitions and producers.
+/// One topic for retention and one for compaction, each with its name, partition count and producer count.
 const TOPICS: [(&str, i32, u32); 2] = [("deleted", 6, 3), ("overwritten", 2, 1)];
 
-/// The node's own histogram of what a window of its journal takes, write and sync.
+/// The node's histogram of the time that a journal group commit takes to write and sync.
 const SYNCS: &str = "chronik_journal_sync_seconds";
 
-/// How long a journal may take to be filled, and the first background work to come.
+/// The timeout for preallocating the journal, and for the first background work to occur.
 const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_millis(100);
 
@@ -37,7 +37,8 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 
 async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let pairs = size.pick(4, 1);
-    // Longer than a segment takes to fill, 4.2 s in the short form: else work comes in it by luck.
+    // A measurement lasts longer than a segment takes to fill (4.2 s in the short form). Otherwise it would include
+    // background work only by luck.
     let time = size.pick(Duration::from_secs(15), Duration::from_secs(6));
     let folders = (setup.folder("quiet")?, setup.folder("busy")?);
     let (at, at_busy) = (Reserved::new()?, Reserved::new()?);
@@ -101,14 +102,14 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// The steady load on both topics.
+/// Connects the clients of the steady load to both topics.
 async fn connect(node: &Node, size: Size, time: Duration) -> Result<Load, Failure> {
     let to =
         TOPICS.map(|(name, partitions, producers)| bench::destination(name, partitions, producers));
     bench::connect(&node.kafka, &to, &bench::steady(size, time)).await
 }
 
-/// A node whose journal has room for everything, with segments that are never full.
+/// Starts a node whose journal is large enough for the whole run, and whose segments never fill up.
 async fn start_quiet(
     setup: &Setup,
     size: Size,
@@ -119,13 +120,14 @@ async fn start_quiet(
     let environment = [
         ("CHRONIK_JOURNAL_FILE_BYTES", &*journal.to_string()),
         ("CHRONIK_CHECKPOINT_MAX_BYTES", "1099511627776"),
-        // Large batches would pass the journal by and never fill it; files for bursts are work too.
+        // Both features are off: large batches would bypass the journal and never fill it, and preparing journal files
+        // for bursts is background work too.
         ("CHRONIK_JOURNAL_BYPASS_BYTES", "0"),
         ("CHRONIK_JOURNAL_BURST_BYTES", "0"),
     ];
     let node = setup.node(data, at, &environment).start()?;
     create(&node, |_| Vec::new()).await?;
-    // Once the first small file is full, one is written to and the next is made.
+    // Fills the first, small journal file. The node then has one full-size file in use and preallocates the next.
     bench::fill(&node.kafka, "first", 1, 20_000).await?;
     until("the journal is not filled", async || {
         tokio::time::sleep(LOOK).await;
@@ -135,7 +137,7 @@ async fn start_quiet(
     Ok(node)
 }
 
-/// A node that rolls, deletes, compacts and checkpoints every few seconds at most.
+/// Starts a node that rolls segments, deletes, compacts and checkpoints at least every few seconds.
 async fn start_busy(
     setup: &Setup,
     size: Size,
@@ -195,12 +197,12 @@ async fn until(
     Ok(())
 }
 
-/// Work beside the clients' since a node's start.
+/// Counts of a node's background work since it started.
 #[derive(Clone, Copy, Debug, Default)]
 struct Work {
     checkpoints: u64,
     compactions: u64,
-    /// Records that retention took away, with the segments they were in.
+    /// The number of records in the segments that retention has deleted.
     deleted: u64,
 }
 

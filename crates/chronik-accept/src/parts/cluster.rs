@@ -1,9 +1,9 @@
-//! What three nodes have to reach, as their clients see it.
+//! The targets that a cluster of three nodes must reach, as seen by its clients.
 //!
-//! Gaps are what librdkafka sees with its own defaults, but for a silent node: the longest time between
-//! two acknowledgements of a producer that sends to one partition every 5 ms. After each run with a
-//! failure everything that was acknowledged is read back, with our client, and the history is checked.
-//! In the long form every part but `resize` and `rebalance` runs on three nodes of a real Kafka too.
+//! A gap is the longest time between two acknowledgements of a librdkafka producer that sends to one partition every 5
+//! ms. librdkafka uses its defaults, except when testing an unresponsive node. After each run with a failure, Chronik's
+//! own client reads back every acknowledged record, and the history is checked. In the long form, every part except
+//! `resize` and `rebalance` also runs on three Apache Kafka nodes.
 
 mod beside;
 mod coordinator;
@@ -31,7 +31,7 @@ use crate::librdkafka::{Heard, Librdkafka};
 use crate::{Failure, Outcome, Setup};
 use beside::Beside;
 
-/// What the rows of the page have in common.
+/// Notes that apply to all rows of the results page.
 pub(super) const NOTES: &str = "\
 A gap is the longest time between two acknowledgements that a producer with librdkafka sees; it sends
 a record every 5 ms, with the library's defaults unless a row says otherwise.
@@ -96,7 +96,8 @@ pub(super) const PARTS: &[Part] = &[
     },
 ];
 
-/// The client for a part that uses Chronik's own commands; `None`, with a row, if the part cannot run.
+/// Returns the client for a part that uses Chronik's own commands. If the part cannot run, adds a row that says why and
+/// returns `None`.
 fn client_for_operations(
     setup: &Setup,
     part: &str,
@@ -113,14 +114,14 @@ fn client_for_operations(
     Ok(client)
 }
 
-/// A node beside this one.
+/// Returns a node other than `node`.
 fn another_than(node: i32) -> i32 {
     let other = NODES.into_iter().find(|id| *id != node);
     other.expect("a cluster has three nodes")
 }
 
-/// Writes a sender's records down for the checker. They count as sent together and answered one by
-/// one: no order is claimed that the brokers could break without anybody having seen it.
+/// Adds a sender's records to the history. All sends are recorded as starting before the first one completes, so that
+/// the checker does not assume an order that no client observed.
 fn note(workload: &Workload, process: u32, partition: i32, heard: &Heard) {
     let recorder = &workload.recorder;
     let acknowledged = heard.acknowledged.iter();
@@ -144,7 +145,7 @@ fn note(workload: &Workload, process: u32, partition: i32, heard: &Heard) {
     }
 }
 
-/// Adds what was read back after each run with a failure.
+/// Adds rows with the results of reading the records back after each run with a failure.
 fn read_back(
     outcome: &mut Outcome,
     beside: Beside<'_>,
@@ -161,7 +162,7 @@ fn read_back(
     beside.figure(outcome, kafka.len(), || total(kafka).summary())
 }
 
-/// Several judgements as one.
+/// Adds up the results of several history checks.
 fn total(judgements: Vec<Judgement>) -> Judgement {
     let mut total = Judgement::default();
     for one in judgements {

@@ -5,9 +5,9 @@
 //!                                            ▲           └─► failed
 //!                                            └─ nothing in flight ─┘
 //! ```
-//! Keeps: a batch keeps its sequence number through retries, and failed batches are sent again in
-//! order, before any newer one. Until the first acknowledgement only one batch is in flight, because
-//! a broker without state for the producer would accept the second after rejecting the first.
+//! Invariants: a batch keeps its sequence number through retries, and failed batches are sent again
+//! in order, before any newer batch. Until the first acknowledgement only one batch is in flight,
+//! because a broker without state for the producer would accept the second after rejecting the first.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -57,7 +57,7 @@ pub(super) struct Partition {
     has_acknowledgement: bool,
     /// The offset after the last acknowledged record.
     pub(super) end_offset: i64,
-    /// When the first batch since the last acknowledgement failed.
+    /// The time of the first failure since the last acknowledgement.
     pub(super) failing_since_ns: Option<u64>,
 }
 
@@ -129,7 +129,7 @@ impl Partition {
         Ok(())
     }
 
-    /// The next batch to send. The open one counts if its first record was due by `lingered_ns`.
+    /// Takes the next batch to send. The open batch qualifies if its first record was due at or before `lingered_ns`.
     pub(super) fn take(&mut self, lingered_ns: Option<u64>) -> Result<Option<Batch>, BatchError> {
         if self.has_failed_batch() || (self.in_flight > 0 && !self.has_acknowledgement) {
             return Ok(None);
@@ -142,7 +142,7 @@ impl Partition {
         Ok(batch)
     }
 
-    /// `base_offset` is `None` if the broker returned none.
+    /// Marks a batch as acknowledged. `base_offset` is `None` if the broker returned no offset.
     pub(super) fn acknowledge(&mut self, batch: &Batch, base_offset: Option<i64>) {
         self.in_flight -= 1;
         self.acknowledged.insert(batch.numbers.clone());
@@ -163,7 +163,7 @@ impl Partition {
         !self.failed.is_empty()
     }
 
-    /// Queues the failed batches again once nothing is in flight; returns whether it did.
+    /// Requeues the failed batches once nothing is in flight. Returns whether any batch was requeued.
     pub(super) fn requeue_failed(&mut self) -> bool {
         let is_due = self.in_flight == 0 && self.has_failed_batch();
         if is_due {

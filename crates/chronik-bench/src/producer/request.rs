@@ -10,7 +10,7 @@ use chronik_types::ErrorCode;
 use super::partition::Batch;
 use crate::run::Context;
 
-/// The last version that identifies a topic by its name.
+/// The last Produce version that identifies a topic by its name.
 const VERSION_MAX: i16 = 12;
 
 /// Each batch of a request, with its base offset if the broker returned one.
@@ -52,7 +52,7 @@ fn transmit(
         records: Some(batch.bytes.clone()),
     };
     let options = &context.options;
-    // The broker gives up before the client does.
+    // The broker's timeout is shorter than the client's, so that the broker times out first.
     let timeout = options.request_timeout * 4 / 5;
     let request = ProduceRequest {
         transactional_id: None,
@@ -73,8 +73,8 @@ fn transmit(
         let response = connection.send(&request, version);
         return Ok(Box::pin(async move { response.await.map(Some) }));
     }
-    // With acks=0 there is no response. A broker reads a connection in order, so its response to
-    // a second request shows that it has received the first, and provides backpressure.
+    // With acks=0 there is no response, so an ApiVersions request follows. A broker reads a connection in order, so the
+    // ApiVersions response shows that the Produce request was received. It also provides backpressure.
     connection.send_oneway(&request, version)?;
     let received = connection.send(&ApiVersionsRequest::default(), 0);
     Ok(Box::pin(async move { received.await.map(|_| None) }))
@@ -87,7 +87,8 @@ fn result_of(
 ) -> Result<Option<i64>, ClientError> {
     let topic = response.responses.first();
     let results = topic.map_or(&[][..], |topic| &topic.partition_responses);
-    // Kafka does not keep the order of the request.
+    // Kafka's response need not list the partitions in request order, so the others are searched if the expected
+    // position does not match.
     let mut candidates = results.get(position).into_iter().chain(results);
     let subject = || format!("partition {partition}");
     let Some(result) = candidates.find(|result| result.index == partition) else {

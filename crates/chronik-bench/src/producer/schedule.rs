@@ -1,22 +1,22 @@
 //! When each record of one producer is due.
 //!
-//! At a fixed rate the times are set in advance and never depend on the broker (open loop): a record
-//! that the producer creates late keeps its time. Producers take turns, so the total rate is even.
+//! At a fixed rate the send times are set in advance and never depend on the broker (open loop): a record that the
+//! producer creates late keeps its intended time. Producers take turns, so the total rate is even.
 
 use crate::meter::nanos;
 use crate::{Limit, Options};
 
-/// How long after the duration a producer still sends records that were due within it.
+/// How long after the end of the run a producer keeps sending records that were due before the end.
 const BACKLOG_GRACE_NS: u64 = 10_000_000_000;
 
-/// The next record.
+/// The state of a producer's next record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// It was due at this time.
+    /// The record was due at this time.
     Due(u64),
-    /// It will be due at this time.
+    /// The record will be due at this time.
     At(u64),
-    /// There is none.
+    /// No record is left.
     Done,
 }
 
@@ -25,18 +25,18 @@ pub(super) struct Schedule {
     rate: Option<u64>,
     burst: u64,
     producers: u64,
-    /// The position of the next record among those of all producers.
+    /// The position of the next record in the sequence of all producers' records.
     position: u64,
     begin_ns: u64,
     /// The end of the warm-up.
     start_ns: u64,
     end_ns: u64,
-    /// The records that may still be due after the warm-up.
+    /// How many more records the record limit allows. Warm-up records do not count.
     records_left: u64,
 }
 
 impl Schedule {
-    /// The schedule of a producer, from 0, in a run that begins at `begin_ns`.
+    /// Returns the schedule of one producer in a run that begins at `begin_ns`. Producers are numbered from 0.
     pub(super) fn new(options: &Options, producer: u32, begin_ns: u64, start_ns: u64) -> Self {
         let (producers, position) = (u64::from(options.producers), u64::from(producer));
         let (end_ns, records_left) = match options.limit {
@@ -77,7 +77,7 @@ impl Schedule {
         self.position - self.producers
     }
 
-    /// The records of a fixed rate that were due within the duration and never created.
+    /// Returns how many records were due at the fixed rate within the duration but were never created.
     pub(super) fn unsent(&self) -> u64 {
         let Some(rate) = self.rate.filter(|_| self.end_ns != u64::MAX) else {
             return 0;
@@ -92,7 +92,7 @@ impl Schedule {
     /// How many records of all producers are due before the next record's burst.
     fn burst_position(&self) -> u64 {
         if self.burst == 1 {
-            // Saves three divisions for each record.
+            // This fast path saves three divisions for each record.
             return self.position;
         }
         let (own, producer) = (

@@ -1,4 +1,4 @@
-//! A result in words and table cells, the same for the terminal and the HTML report.
+//! Formats a result as text and table cells, which the terminal output and the HTML report share.
 
 use super::{Machine, Measurement, Report, Settings};
 
@@ -15,7 +15,7 @@ pub const MEASUREMENT_HEADER: [&str; 9] = [
     "MAX MS",
 ];
 
-/// A figure with three significant digits, or all digits before the point.
+/// Formats a number with three significant digits, but never drops digits before the decimal point.
 pub fn number(value: f64) -> String {
     let decimals = match value.abs() {
         0.0 | 99.95.. => 0,

@@ -1,6 +1,6 @@
-//! A result as one HTML page that loads nothing else and runs no script.
+//! Renders a result as one HTML page that loads nothing else and runs no script.
 //!
-//! Keeps: every text that a user or a broker chose is escaped.
+//! Invariant: all text that comes from a user or a broker is escaped.
 
 use super::plot::{Plot, Series};
 use super::{Latency, MEASUREMENT_HEADER, Measurement, Report, Sample};
@@ -23,7 +23,7 @@ svg{width:100%}svg text{font-size:12px;fill:var(--dim)}
 ";
 
 impl Report {
-    /// The page of `--report`.
+    /// Renders the page that `--report` writes.
     pub fn to_html(&self) -> String {
         let label = self.label.as_ref().map(|label| format!(": {label}"));
         let title = escape(&format!(

@@ -7,7 +7,7 @@ const RIGHT: f64 = WIDTH - 16.0;
 const TOP: f64 = 38.0;
 const BOTTOM: f64 = HEIGHT - 42.0;
 
-/// A line; it has a gap where a value is `None`.
+/// One line of a chart. The line has a gap wherever a value is `None`.
 pub(super) struct Series {
     pub(super) name: &'static str,
     pub(super) points: Vec<(f64, Option<f64>)>,
@@ -50,7 +50,7 @@ impl Axis {
     }
 }
 
-/// The next of 1, 2 or 5 times a power of ten.
+/// Rounds `step` up to 1, 2 or 5 times a power of ten.
 fn round_step(step: f64) -> f64 {
     let power = 10_f64.powf(step.log10().floor());
     let factor = [1.0, 2.0, 5.0]
@@ -140,7 +140,7 @@ impl Series {
         for (seconds, value) in &self.points {
             if let Some(value) = value {
                 let point = format!("{:.1} {:.1}", x.at(*seconds), y.at(*value));
-                // With round caps, `h0` shows a point that has no neighbour.
+                // With round line caps, the zero-length segment `h0` makes an isolated point visible.
                 path += &if is_drawing {
                     format!("L{point}")
                 } else {

@@ -19,19 +19,21 @@ use crate::group::{Processor, ProcessorOptions, SESSION_TIMEOUT};
 use crate::transactions::{RecordedProducer, TransactionWorkload};
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The transaction timeout, the 10 s between Kafka's checks for it, and a margin.
+/// Covers the transaction timeout, the 10 s between Kafka's checks for expired transactions, and a margin.
 const STABLE_WAIT_MIN: Duration = Duration::from_secs(30);
 const PROCESSOR_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The transactions of a run.
 #[derive(Clone, Debug)]
 pub struct Transactions {
-    /// With `None`, every other producer uses the first protocol, and the others the cluster's newest.
+    /// The transaction protocol of all producers. With `None`, half of the producers use version 1, and the rest use
+    /// the cluster's newest version.
     pub protocol: Option<TransactionVersion>,
 }
 
 impl Transactions {
-    /// The second topic of a run. The caller creates it, with as many partitions as the first.
+    /// Returns the name of the run's output topic. The caller creates that topic, with as many partitions as the input
+    /// topic.
     pub fn output_topic(input_topic: &str) -> String {
         format!("{input_topic}-output")
     }
@@ -100,7 +102,8 @@ impl Run {
         Ok(members)
     }
 
-    /// A producer that has its id. Its calls give up during a long outage, so that outcomes are unknown.
+    /// Returns a producer that has its producer id. Its calls time out during a long outage, so that the run includes
+    /// unknown outcomes.
     async fn producer(
         &self,
         workload: &TransactionWorkload,
@@ -142,6 +145,7 @@ async fn write(
             transaction.end_at_random(&topics[0], &rng).await;
         }
     }
-    // A transaction that the last step left open would delay the final read until its timeout.
+    // InitProducerId aborts a transaction that the last step left open, which would otherwise delay the final read
+    // until it times out.
     let _ = producer.initialise().await;
 }

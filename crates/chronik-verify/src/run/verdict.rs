@@ -43,7 +43,7 @@ pub enum Status {
 pub struct Counts {
     /// Records that the broker acknowledged.
     pub acknowledged: u64,
-    /// Records that it definitely rejected.
+    /// Records that the broker definitely rejected.
     pub failed: u64,
     /// Records whose outcome the producer never learned.
     pub unknown: u64,
@@ -75,20 +75,20 @@ pub struct TransactionCounts {
 /// All anomalies of one kind.
 #[derive(Clone, Debug, Serialize)]
 pub struct Finding {
-    /// The kind.
+    /// The name of the kind of anomaly.
     pub name: &'static str,
-    /// How often it occurred.
+    /// How often this kind of anomaly occurred.
     pub count: usize,
-    /// The first occurrence, in words.
+    /// A description of the first occurrence.
     pub example: String,
-    /// The operations that show that occurrence.
+    /// The operations that show the first occurrence.
     pub evidence: Vec<Evidence>,
 }
 
 /// One operation of the history.
 #[derive(Clone, Debug, Serialize)]
 pub struct Evidence {
-    /// Its index in the history, from 0.
+    /// The operation's index in the history, from 0.
     pub entry: usize,
     /// The operation.
     #[serde(flatten)]
@@ -103,11 +103,12 @@ impl Verdict {
     ) -> Self {
         let mut anomalies = check(history);
         match history.read_to_the_end {
-            // `lost_writes` finds these, and also the records that a consumer read before their loss.
+            // `lost_writes` reports these anomalies instead, and also finds the records that a consumer read before
+            // they were lost.
             true => {
                 anomalies.retain(|a| !matches!(a, Anomaly::Lost { .. } | Anomaly::Unseen { .. }))
             }
-            // Sends that were still pending are not in the history.
+            // Sends that were still pending are not in the history, so their records would wrongly count as never sent.
             false => anomalies.retain(|a| !matches!(a, Anomaly::NeverSent { .. })),
         }
         anomalies.sort_by_key(Anomaly::entry);

@@ -1,8 +1,8 @@
 //! A transactional producer that records its operations, and starts again after any failure.
 //!
-//! In the first protocol a delayed request can take effect in the producer's next transaction, and no
-//! broker can prevent that. The producer therefore gets a new epoch after every transaction that was
-//! slow enough for a request to have timed out.
+//! In version 1 of the transaction protocol, a delayed request can take effect in the producer's next transaction, and
+//! no broker can prevent that. The producer therefore gets a new epoch after every transaction that was slow enough for
+//! a request to have timed out.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -27,7 +27,7 @@ const RECORDS_PER_TRANSACTION_MAX: u64 = 6;
 const END_CALLS_MAX: usize = 3;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// One process of the history.
+/// A transactional producer that appears as one process in the history.
 #[derive(Debug)]
 pub struct RecordedProducer {
     client: Client,
@@ -35,7 +35,8 @@ pub struct RecordedProducer {
     process: u32,
     transactional_id: String,
     options: TransactionOptions,
-    /// `None` during a transaction, and when the next one needs InitProducerId.
+    /// The producer between transactions. `None` during a transaction, and when the next transaction needs
+    /// InitProducerId.
     idle: Option<TransactionalProducer>,
     next_transaction: Arc<AtomicU32>,
     next_record: u64,
@@ -81,12 +82,12 @@ impl RecordedProducer {
         }
     }
 
-    /// Its process in the history.
+    /// The producer's process number in the history.
     pub fn process(&self) -> u32 {
         self.process
     }
 
-    /// The id of its next transaction.
+    /// The transactional id that the next transaction uses.
     pub fn transactional_id(&self) -> &str {
         &self.transactional_id
     }
@@ -109,7 +110,7 @@ impl RecordedProducer {
         Ok(())
     }
 
-    /// Begins a transaction; `None`, after a pause, if InitProducerId fails.
+    /// Begins a transaction. If InitProducerId fails, backs off and returns `None`.
     pub async fn begin(&mut self) -> Option<OpenTransaction<'_>> {
         if self.initialise().await.is_err() {
             sleep(RETRY_BACKOFF).await;
@@ -170,14 +171,15 @@ impl OpenTransaction<'_> {
         }
     }
 
-    /// Adds a group's offsets of the workload's topic.
+    /// Adds a group's offsets for the workload's topic to the transaction.
     pub async fn send_offsets(
         &mut self,
         workload: &Workload,
         member: &GroupMetadata,
         offsets: &GroupOffsets,
     ) {
-        // The entries precede the request, so that they are in a history that is cut short.
+        // The entries are recorded before the request is sent, so that the history has them even if the run is cut
+        // short.
         for ((_, partition), offset) in offsets {
             let commit = Operation::CommitTxnOffset {
                 transaction: self.id,
@@ -193,7 +195,7 @@ impl OpenTransaction<'_> {
         }
     }
 
-    /// Waits for the queued records and records their results. Returns whether it can still commit.
+    /// Waits for the queued records and records their results. Returns whether the transaction can still commit.
     pub async fn flush(&mut self) -> bool {
         for send in std::mem::take(&mut self.pending) {
             let result = match send.delivery {
@@ -240,7 +242,8 @@ impl OpenTransaction<'_> {
         None
     }
 
-    /// Mostly commits. Otherwise it aborts, crashes during the commit, or continues as a zombie.
+    /// Ends the transaction in a random way, usually with a commit. Otherwise the producer aborts, crashes during the
+    /// commit, or continues as a zombie.
     pub async fn end_at_random(mut self, workload: &Workload, rng: &Rng) {
         let result = match rng.below(20) {
             0 => {
@@ -261,7 +264,7 @@ impl OpenTransaction<'_> {
         self.end(result).await;
     }
 
-    /// Requests the commit, and drops the producer after this time.
+    /// Requests the commit, and drops the producer once `after` has elapsed, as if it had crashed.
     pub async fn crash_in_commit(mut self, after: Duration) {
         if self.flush().await {
             let invoked = self.owner.recorder.stamp();

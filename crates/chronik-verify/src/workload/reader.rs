@@ -1,6 +1,7 @@
 //! Reads partitions of a workload's topic and records every record.
 //!
-//! The cluster always recovers, so a failed read is a violation, unless retention overtook the reader.
+//! The cluster always recovers from faults, so a failed read is a violation, unless retention deleted the records
+//! before the reader reached them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -79,12 +80,12 @@ impl Reader {
         }
     }
 
-    /// Reads to the end of its ranges.
+    /// Reads to the end of the reader's ranges.
     pub async fn finish(mut self) {
         while self.next().await.is_some() {}
     }
 
-    /// Reads and records one record; `None` at the end and after an error.
+    /// Reads one record and adds it to the history. Returns `None` at the end and after an error.
     pub async fn next(&mut self) -> Option<FetchedRecord> {
         let invoked = self.workload.recorder.stamp();
         match self.fetcher.next().await {

@@ -1,4 +1,4 @@
-//! The ledger accepts what a correct cluster gives its clients, and reports each kind of fault.
+//! Tests that the ledger accepts the behaviour of a correct cluster, and reports each kind of anomaly.
 
 use super::*;
 use crate::chaos::members::{CONSUMER_MEMBERS, SHARE_MEMBERS};

@@ -1,6 +1,8 @@
-//! Load that fills a link, and faults of several nodes: the cases in which stepping aside could do harm (I23).
+//! Outages with load that saturates a link, or with faults on several nodes. In these cases a node that steps aside
+//! could do harm (I23).
 //!
-//! No partition may acknowledge nothing for longer than a handover, beyond the time without a majority.
+//! Writes to a partition may stall for at most the time of a leadership handover, plus any time in which there is no
+//! majority.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,7 +17,7 @@ use crate::chaos::client::Library;
 use crate::chaos::processes::Program;
 
 const HANDOVER: Duration = Duration::from_secs(15);
-/// Long enough for a write that is not back after a handover to show.
+/// Long enough to detect writes that have not resumed after a handover.
 const OBSERVATION: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +56,7 @@ impl Combined {
     }
 }
 
-/// Creates a topic with these replicas for each partition. The first of each leads.
+/// Creates a topic with the given replicas for each partition. The first replica of each partition becomes its leader.
 fn create(site: &Site<'_>, topic: &str, partitions: &[&[usize]]) -> Result<(), Failure> {
     site.command(
         1,
@@ -104,7 +106,7 @@ fn shell(script: &str) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Every sync of the node takes half a second longer while the program runs.
+/// Delays each `fdatasync` of the node by half a second, for as long as the returned program runs.
 fn slow_down_disk(site: &Site<'_>, node: usize) -> Result<Program, Failure> {
     let process = format!("-p{}", site.cluster.node(node)?.pid());
     start(
@@ -160,7 +162,7 @@ fn check_writes(traffic: &mut Traffic, limit: Duration) -> Result<String, Failur
     Ok(summary)
 }
 
-/// The same replay runs with stepping aside off, and then on.
+/// Runs the same replay twice: first with `chronik.step.aside.enable` off, then with it on.
 fn replay(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
     let [first, second, busy] = [nodes[0], nodes[1], nodes[2]];
     create(
@@ -204,7 +206,7 @@ fn replay(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
         let readers = (0..12)
             .map(|_| start(site, "kcat", &reader))
             .collect::<Result<Vec<_>, _>>()?;
-        // 600 kB/s, which is more than replication gets of the full link.
+        // Writes 600 kB/s, which is more than the bandwidth that replication gets on the saturated link.
         let mut writer = start(site, "kcat", &["-b", address, "-P", "-t", "old"])?;
         let mut input = writer.child.stdin.take().expect("it is piped");
         for _ in 0..seconds * 10 {
@@ -288,7 +290,8 @@ fn disk_and_port(site: &Site<'_>, nodes: &[usize], is_disk_first: bool) -> Resul
     check_writes(&mut traffic, HANDOVER)
 }
 
-/// The clients are given only nodes that get cut off. The one beside the controller leads their partitions.
+/// Cuts off the controller and one more node, which leads the clients' partitions. The clients bootstrap only from
+/// these two nodes.
 fn zone(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
     const LINES_PER_SECOND: u64 = 20;
     const LINES: u64 = 22 * LINES_PER_SECOND;
@@ -299,7 +302,7 @@ fn zone(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
     let address = [nodes[0], nodes[1]]
         .map(|node| site.cluster.addresses.kafka_of(node))
         .join(",");
-    // kcat reads its input in blocks of 1 KiB.
+    // Each line is 1 KiB long, because kcat reads its input in blocks of that size.
     let lines = format!("for n in $(seq {LINES}); do printf '%01023d\\n' $n; sleep 0.05; done");
     let mut producer = start(
         site,

@@ -1,4 +1,5 @@
-//! Two name servers on the loopback interface of each node, which resolve `nodeN.test`. The first can fall silent.
+//! Two name servers on the loopback interface of each node, which resolve `nodeN.test`. The first server can be made to
+//! stop responding.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +13,7 @@ use crate::Failure;
 pub(super) const RESOLV_CONF: &str = "nameserver 127.0.0.1\nnameserver 127.0.0.2\n";
 const HEADER_BYTES: usize = 12;
 
-/// The servers end when it is dropped.
+/// The running name servers, which stop when this value is dropped.
 pub(super) struct NameServers([Arc<AtomicBool>; 2]);
 
 impl NameServers {
@@ -57,7 +58,7 @@ fn serve(socket: &UdpSocket, hosts: &[Ipv4Addr], is_silent: &Weak<AtomicBool>) {
     }
 }
 
-/// One A record, or no record for another type or name.
+/// Builds the response to a query: one A record for a node's name, and no record for any other type or name.
 fn respond(query: &[u8], hosts: &[Ipv4Addr]) -> Option<Vec<u8>> {
     let question = query.get(HEADER_BYTES..)?;
     let mut response = [&query[..2], b"\x81\x80\0\x01\0\0\0\0\0\0", question].concat();

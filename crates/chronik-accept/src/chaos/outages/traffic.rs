@@ -1,4 +1,5 @@
-//! A producer and a consumer group of each library, and how long each record took to be acknowledged and read.
+//! Runs a producer and a consumer group for each library, and measures how long each record takes to be acknowledged
+//! and read.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,10 +16,10 @@ use crate::chaos::client::Library;
 use crate::chaos::processes::Program;
 
 pub(super) const TOPIC: &str = "t";
-/// Together they load each link with 1.3 Mbit/s.
+/// This record size and `INTERVAL` together put 1.3 Mbit/s on each link.
 const RECORD_BYTES: usize = 8192;
 const INTERVAL: Duration = Duration::from_millis(50);
-/// A record that takes longer was held up.
+/// A record that takes longer than this counts as delayed.
 const PROMPT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -31,7 +32,7 @@ enum Step {
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) slowest: Duration,
-    /// The longest time in which records waited and none was acknowledged.
+    /// The longest time in which records were pending and none was acknowledged.
     pub(super) longest_outage: Duration,
     acknowledged_at: Option<Instant>,
 }
@@ -42,11 +43,11 @@ pub(super) struct Traffic {
     partitions: u64,
     rounds: u64,
     rng: SmallRng,
-    /// When each record was sent that a library has yet to acknowledge or read.
+    /// The send time of each record that a library has yet to acknowledge or read.
     pending: BTreeMap<(Library, Step, u64), Instant>,
-    /// When each library last finished a record that was held up.
+    /// When each library last acknowledged or read a delayed record.
     pub(super) held_up_until: BTreeMap<Library, Instant>,
-    /// By library and partition.
+    /// The write statistics, by library and partition.
     pub(super) writes: BTreeMap<(Library, u64), Writes>,
 }
 
@@ -84,7 +85,7 @@ impl Traffic {
         })
     }
 
-    /// Runs until every library has connected and joined its group, and forgets those delays.
+    /// Runs until every library has connected and joined its group, and then discards the delays measured so far.
     pub(super) fn warm_up(&mut self, limit: Duration) -> Result<(), Failure> {
         for _ in 0..2 {
             self.run_for(Duration::from_secs(1))?;

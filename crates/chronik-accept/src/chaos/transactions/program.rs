@@ -1,7 +1,7 @@
 //! The applications and the observer as child processes. The last argument of each is the bootstrap list.
 //!
-//! An application gets its name, which is also that of its group and its output topic, and its instance
-//! number. The observer gets the output topics, and produces each line `PARTITION VALUE` of its
+//! An application's arguments are its name, which also names its group and its output topic, and its instance number.
+//! The observer's arguments are the output topics. It also produces one record for each line `PARTITION VALUE` on its
 //! standard input.
 //!
 //! | event, on standard output | meaning |
@@ -30,11 +30,11 @@ const CONNECT: &str = "connect-4.3";
 /// A program that copies every input to its output topic exactly once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
 pub(in crate::chaos) enum Application {
-    /// Consume-transform-produce in the first protocol
+    /// Consume-transform-produce with version 1 of the transaction protocol
     Librdkafka,
-    /// Consume-transform-produce in the second protocol
+    /// Consume-transform-produce with version 2 of the transaction protocol
     Java,
-    /// Consume-transform-produce in the second protocol
+    /// Consume-transform-produce with version 2 of the transaction protocol
     FranzGo,
     /// Kafka Streams with exactly_once_v2
     Streams,
@@ -43,7 +43,8 @@ pub(in crate::chaos) enum Application {
 }
 
 impl Application {
-    /// Whether it must use a new producer epoch for each transaction.
+    /// Whether the application uses version 2 of the transaction protocol, and so must have a new producer epoch for
+    /// each transaction.
     pub(super) fn uses_second_protocol(self) -> bool {
         self != Self::Librdkafka
     }

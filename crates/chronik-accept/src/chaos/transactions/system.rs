@@ -23,7 +23,7 @@ use crate::load::connect;
 
 const INPUT_INTERVAL: Duration = Duration::from_millis(30);
 
-/// The load is light; this makes transactions span segments all the same.
+/// Segments roll by time, so that transactions span segments even under this light load.
 const SEGMENT_MS: &str = "20000";
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl<'a> System<'a> {
         let cluster = start_cluster(options, &[("log.roll.ms", SEGMENT_MS)]).await?;
         cluster.create("input", PARTITIONS as i32).await?;
         for application in &options.applications {
-            // The file source writes records without keys, whose order only a single partition keeps.
+            // The file source writes records without keys, so their order is preserved only in a single partition.
             let is_connect = *application == Application::Connect;
             let partitions = if is_connect { 1 } else { PARTITIONS as i32 };
             cluster.create(&application.to_string(), partitions).await?;
@@ -70,7 +70,7 @@ impl<'a> System<'a> {
         Ok(system)
     }
 
-    /// Kills all processes and returns the tally. The nodes' data stays if the run has failed.
+    /// Kills all processes and returns the tally. The nodes' data is kept if the run has failed.
     pub(super) fn stop(mut self, failure: Option<Failure>) -> Tally {
         let mut tally = std::mem::take(&mut *self.tally.lock());
         if let Some(failure) = failure.filter(|_| tally.anomalies.is_empty()) {
@@ -130,7 +130,7 @@ impl<'a> System<'a> {
         signal(Signal::CONT)
     }
 
-    /// Waits until all replicas are in sync, and spreads the leaders again.
+    /// Waits until all replicas are in sync, and then elects the preferred leaders.
     pub(super) async fn wait_healthy(&mut self) -> Result<(), Failure> {
         let whole = self.cluster.whole().await;
         self.check().and(whole)?;
@@ -139,20 +139,20 @@ impl<'a> System<'a> {
         Ok(())
     }
 
-    /// Waits until every application has written the outputs of all inputs above this age.
+    /// Waits until every application has written the outputs of all inputs older than `age_max`.
     pub(super) async fn wait_for_backlog(&mut self, age_max: Duration) -> Result<(), Failure> {
         self.wait_for_inputs_before(|now| now.saturating_sub(age_max))
             .await
     }
 
-    /// Waits for the outputs of inputs that have yet to be sent, in every partition.
+    /// Waits until every partition has outputs for inputs that are sent after this call.
     pub(super) async fn wait_for_new_outputs(&mut self) -> Result<(), Failure> {
         sleep(Duration::from_secs(1)).await;
         let now = self.elapsed();
         self.wait_for_inputs_before(|_| now).await
     }
 
-    /// Ends the inputs, waits for all outputs, and reads them again from the start.
+    /// Stops sending inputs, waits for all outputs, and reads the outputs again from the start.
     pub(super) async fn verify_end(&mut self) -> Result<(), Failure> {
         self.tally.lock().is_feeding = false;
         self.wait_for_backlog(Duration::ZERO).await?;
@@ -190,8 +190,8 @@ impl<'a> System<'a> {
     }
 }
 
-/// Writes each input to the observer, which produces it, and to the file of Kafka Connect's source.
-/// The observer exits when its standard input closes, so this thread keeps that open while the run lasts.
+/// Writes each input to the observer, which produces it, and to the file that Kafka Connect's source reads. The
+/// observer exits when its standard input closes, so this thread keeps the pipe open for the whole run.
 fn feed(
     mut observer: ChildStdin,
     mut file: File,

@@ -1,7 +1,7 @@
 //! Checks that each application's committed output has every input exactly once, in order.
 //!
-//! Input `n` is in partition `n % PARTITIONS`, so the outputs of one input partition must be `p`,
-//! `p + PARTITIONS` and so on. Times are since the start of the run.
+//! Input `n` is in partition `n % PARTITIONS`, so the outputs for input partition `p` must be `p`, `p + PARTITIONS` and
+//! so on. Times are measured from the start of the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,7 +12,7 @@ use crate::chaos::ledger::Anomaly;
 
 pub(super) const PARTITIONS: usize = 6;
 
-/// Parts of error texts that no fault explains, in lower case and without separators.
+/// Substrings of error messages that no injected fault can explain, in lower case and without separators.
 const UNEXPECTED_ERRORS: [&str; 4] = [
     "unknownserver",
     "unknownbrokererror",
@@ -27,16 +27,16 @@ pub(super) struct Tally {
     inputs: Vec<Duration>,
     outputs: BTreeMap<Application, Output>,
     is_rereading: bool,
-    /// Oldest first.
+    /// The anomalies found, oldest first.
     pub(super) anomalies: Vec<Anomaly>,
 }
 
 #[derive(Debug, Default)]
 struct Output {
-    /// By input partition, how many outputs were read.
+    /// The number of outputs read, indexed by input partition.
     read: [usize; PARTITIONS],
     delay_max: Duration,
-    /// The producer ids and epochs of those outputs.
+    /// The producer ids and epochs of the outputs that were read.
     epochs: BTreeSet<String>,
     committed: usize,
     aborted: usize,
@@ -71,7 +71,7 @@ impl Tally {
             ("committed", _) => output.committed += 1,
             ("aborted", _) => output.aborted += 1,
             ("error", text) if !is_unexpected(text) => {
-                // Without digits, errors that differ only in ids are counted together.
+                // Digits are removed, so that errors that differ only in ids are counted together.
                 let kind = text.chars().filter(|c| !c.is_ascii_digit()).take(140);
                 *output.errors.entry(kind.collect()).or_default() += 1;
             }
@@ -109,7 +109,8 @@ impl Tally {
             let missing = expected * PARTITIONS + input % PARTITIONS;
             return Err(format!("input {missing} is lost or reordered"));
         }
-        // Kafka Streams adds the number of inputs that its state store has counted for the partition.
+        // The Kafka Streams application appends a count to each output: the number of inputs that its state store has
+        // seen for the partition.
         if count.iter().any(|count| count.parse() != Ok(position + 1)) {
             return Err(format!("the count is not {}", position + 1));
         }
@@ -132,7 +133,7 @@ impl Tally {
         })
     }
 
-    /// Expects all outputs again.
+    /// Resets the read counts, so that all outputs are expected again from the start.
     pub(super) fn rewind(&mut self) {
         self.is_rereading = true;
         for output in self.outputs.values_mut() {
@@ -140,7 +141,8 @@ impl Tally {
         }
     }
 
-    /// A client falls back to the first protocol silently, which would leave the second one untested.
+    /// Checks that the applications did use version 2 of the transaction protocol. A client falls back to version 1
+    /// silently, which would leave version 2 untested.
     pub(super) fn check_protocols(&mut self, now: Duration) {
         let fell_back = self.outputs.iter().find(|(application, output)| {
             application.uses_second_protocol() && output.epochs.len() < output.committed / 2
@@ -182,7 +184,7 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(60);
 
-    /// Input `n` is sent at second `n`.
+    /// Returns a tally that has observed these output values. Input `n` is sent at second `n`.
     fn after_reading(values: &[&str]) -> Tally {
         let mut tally = Tally::new(&[Application::Java]);
         for second in 0..13 {

@@ -1,4 +1,4 @@
-//! What was measured at one size, and the comparison of the sizes.
+//! The costs measured at one cluster size, and their comparison between sizes.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ const GAP_MAX: Duration = Duration::from_secs(1);
 /// How a cost may grow.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Growth {
-    /// It may double.
+    /// The cost should not depend on the size. It may at most double.
     Constant,
-    /// With what is listed, loaded or moved, of which there is ten times as much. It may double per item,
-    /// and also double when only the large log grows.
+    /// The cost grows with the number of items listed, loaded or moved, which is ten times larger at full size. The
+    /// cost per item may double. The total may also double when only the large log grows.
     Proportional,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Costs {
 }
 
 impl Costs {
-    /// Adds a cost that may grow like this, and has this noise floor.
+    /// Adds a measured cost. `rule` is the growth that is allowed, and the noise floor.
     pub(super) fn add(&mut self, what: &'static str, rule: (Growth, Amount), amount: Amount) {
         let (growth, floor) = rule;
         progress(format_args!("  {what}: {}", amount.text()));
@@ -95,7 +95,7 @@ impl Costs {
     }
 }
 
-/// Adds a row for each cost and gap. `with_log` has only some of them.
+/// Adds a row for each cost and gap. `with_log` holds only a subset of the costs and gaps.
 pub(super) fn judge(outcome: &mut Outcome, size: Size, [tenth, with_log, full]: [&Costs; 3]) {
     for cost in &tenth.costs {
         let doubled = cost.amount.max(cost.floor).limit(2, size);

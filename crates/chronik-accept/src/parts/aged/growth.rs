@@ -1,4 +1,4 @@
-//! What the old cluster holds, and how it gets there in minutes.
+//! The data that the aged cluster holds, and how to create it within minutes.
 
 use std::fmt;
 use std::time::Instant;
@@ -23,11 +23,11 @@ const MIB: u64 = 1 << 20;
 const PARTITIONS_PER_TOPIC: u64 = 5;
 const OFFSETS_PER_GROUP: i32 = 10;
 const PRODUCERS_PER_REQUEST: u64 = 100;
-/// Far above the ids that the cluster assigns.
+/// The first made-up producer id. It is far above the ids that the cluster assigns.
 const FIRST_PRODUCER_ID: i64 = 1 << 40;
-/// A request of 1 MiB has so many batches.
+/// The number of batches in a request of 1 MiB.
 const BATCHES_PER_REQUEST: usize = 16;
-/// So many requests share a timestamp, because building a batch takes longer than sending it.
+/// This many requests reuse one batch, and so share a timestamp, because building a batch takes longer than sending it.
 const REQUESTS_PER_TIMESTAMP: u64 = 256;
 const INIT_PRODUCER_ID: i16 = 4;
 
@@ -42,7 +42,7 @@ pub(super) struct Age {
 }
 
 impl Age {
-    /// A fraction of the full size.
+    /// Returns the amounts at the fraction `scale` of full size.
     pub(super) fn at(scale: f64) -> Self {
         let of = |full: f64| (full * scale).round() as u64;
         Self {
@@ -54,10 +54,10 @@ impl Age {
         }
     }
 
-    /// An estimate of what the three nodes need at most.
+    /// An upper estimate of the disk space that the three nodes need.
     pub(super) const fn disk_bytes(self) -> u64 {
         const JOURNALS_AND_SATURATOR: u64 = 2000 * MIB;
-        // The records that are written to their partition for a measurement are included.
+        // This figure includes the records that a measurement writes to the partition with the producer ids.
         const PER_PRODUCER: u64 = 1500;
         const PER_PARTITION: u64 = 72 << 10;
         2 * self.log_bytes
@@ -105,7 +105,7 @@ impl Aged<'_> {
             };
             create(&connection, &request, ErrorCode::is_retriable).await?;
         }
-        // The first request for a coordinator creates its topic.
+        // The first FindCoordinator request of each type creates the coordinator's internal topic.
         for (key_type, topic) in [(0, CONSUMER_OFFSETS), (1, TRANSACTION_STATE)] {
             let request = m::FindCoordinatorRequest {
                 key: "any".into(),
@@ -118,7 +118,7 @@ impl Aged<'_> {
         Ok(())
     }
 
-    /// Adds what the cluster lacks of `age`.
+    /// Adds data until the cluster holds the amounts in `age`.
     pub(super) async fn grow(&mut self, age: Age) -> Result<(), Failure> {
         progress(format_args!("growing to {age}"));
         let (begun, before) = (Instant::now(), self.age);
@@ -150,7 +150,7 @@ impl Aged<'_> {
         self.settle().await
     }
 
-    /// Writes about so many bytes to partition 0 of a topic, in batches of 64 KiB.
+    /// Writes about `bytes` bytes to partition 0 of a topic, in batches of 64 KiB.
     pub(super) async fn append(&self, topic: &str, bytes: u64, acks: i16) -> Result<(), Failure> {
         let bulk = Bulk::pipelined(PRODUCE, 8, |_| (topic.to_owned(), 0));
         let requests = bytes.div_ceil(MIB);
@@ -167,7 +167,7 @@ impl Aged<'_> {
         Ok(())
     }
 
-    /// Each of them gets one record.
+    /// Creates small partitions until there are `to` of them, and writes one record to each new partition.
     async fn add_partitions(&self, from: u64, to: u64) -> Result<(), Failure> {
         let topics = from / PARTITIONS_PER_TOPIC..to / PARTITIONS_PER_TOPIC;
         let connection = Connection::connect(self.cluster.address(WITNESS)).await?;
@@ -192,7 +192,7 @@ impl Aged<'_> {
         bulk.send(&self.cluster, numbers, request).await
     }
 
-    /// Each of them writes one record.
+    /// Adds producer ids until there are `to` of them, by writing one record with each new id.
     async fn add_producers(&self, from: u64, to: u64) -> Result<(), Failure> {
         let request = |number: u64| {
             let producers = number * PRODUCERS_PER_REQUEST..(number + 1) * PRODUCERS_PER_REQUEST;
@@ -205,7 +205,7 @@ impl Aged<'_> {
     }
 }
 
-/// A topic with one partition on these nodes, all of which must have a record.
+/// Describes a topic with one partition on these nodes. Every replica must have a record before it is acknowledged.
 fn assigned(name: &str, replicas: &[i32], segment_bytes: u64) -> CreatableTopic {
     let mut topic = crate::requests::assigned(name, 1, replicas);
     topic.configs.push(CreatableTopicConfig {

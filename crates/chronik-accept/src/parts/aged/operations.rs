@@ -1,7 +1,7 @@
-//! Writes, restarts, a failover, a truncation and moves, with the node that leads the large log.
+//! Measures writes, restarts, a failover, a truncation and replica moves on the node that leads the large log.
 //!
-//! A start loads every partition and the live producer state, so its costs are proportional to those.
-//! They must not depend on the size of a log.
+//! A starting node loads every partition and the live producer state, so the costs of a start are proportional to their
+//! number. The costs must not depend on the size of a log.
 
 use std::fs::{DirEntry, read_dir};
 use std::time::{Duration, Instant};
@@ -25,11 +25,11 @@ use crate::requests::{PRODUCE, batch_of_one, produce_request};
 use crate::setup::progress;
 
 const MIB: u64 = 1 << 20;
-/// An election of the controller may be part of such a step.
+/// The noise floor of steps that may include a controller election.
 const SECOND: Amount = Time(Duration::from_secs(1));
 const START_TIME: (Growth, Amount) = (Proportional, SECOND);
 const START_BYTES: (Growth, Amount) = (Proportional, Bytes(8 * MIB));
-/// A node fills a new journal file with zeros at any time.
+/// The size of a journal file. A node may fill a new one with zeros at any time, which counts as bytes written.
 const JOURNAL_FILE_BYTES: u64 = 128 * MIB;
 
 impl Aged<'_> {
@@ -37,7 +37,8 @@ impl Aged<'_> {
         let (bytes, pid) = (self.scaled(216_000_000, 8 * MIB), self.pid()?);
         let before = (bytes_written(pid)?, Cpu::of(pid)?);
         self.append(PRODUCERS, bytes, -1).await?;
-        // Twice this allows for each record in its segment and in the journal, and for a new journal file.
+        // The limit is twice this floor, which covers each record in both its segment and the journal, plus one new
+        // journal file.
         let floor = Bytes(bytes + JOURNAL_FILE_BYTES / 2);
         let what = "bytes written for records to the partition with the producer ids";
         costs.add(
@@ -60,7 +61,7 @@ impl Aged<'_> {
         self.fail_over(costs).await?;
         costs.gap("a failover and the node's return", steady.take_gap().await?);
         self.diverge().await?;
-        // The pause of a node is how the run prepares the truncation, and no part of it.
+        // This gap is discarded, because pausing a node only sets up the truncation and is not part of it.
         steady.take_gap().await?;
         self.truncate(costs).await?;
         costs.gap("a truncation", steady.take_gap().await?);
@@ -105,7 +106,7 @@ impl Aged<'_> {
         self.settle().await
     }
 
-    /// Kills the leader with records that its follower lacks, and waits until the follower leads.
+    /// Kills the leader while it has records that its follower lacks, and waits until the follower becomes the leader.
     async fn diverge(&mut self) -> Result<(), Failure> {
         progress("truncation");
         self.cluster.silence(FOLLOWER)?;
@@ -124,7 +125,8 @@ impl Aged<'_> {
         }
     }
 
-    /// Writes to another partition of the returning node until it is in sync again.
+    /// Restarts the old leader, which must truncate its logs, and writes to another of its partitions until it is in
+    /// sync again.
     async fn truncate(&mut self, costs: &mut Costs) -> Result<(), Failure> {
         let begun = Instant::now();
         self.start_leader()?;
@@ -153,7 +155,8 @@ impl Aged<'_> {
         self.settle().await
     }
 
-    /// The new replica of the large log replaces a removed one, so that the disk never holds three.
+    /// Measures replica moves. A replica of the large log is removed before a new one is added, so that the disk never
+    /// holds three.
     pub(super) async fn move_replicas(&self, costs: &mut Costs) -> Result<(), Failure> {
         progress("moves");
         let reassign = |topic, replicas: &str| {
@@ -184,7 +187,8 @@ impl Aged<'_> {
         }
     }
 
-    /// Returns the time until the node is ready.
+    /// Restarts the leader with a cold page cache while disk and CPU are saturated. Returns the time until the node is
+    /// ready.
     pub(super) async fn restart_saturated(&mut self) -> Result<Duration, Failure> {
         progress("restart beside a saturating load");
         let file_bytes = self.scaled(128 * MIB, 32 * MIB);
@@ -210,7 +214,7 @@ impl Aged<'_> {
         })
     }
 
-    /// Writes a record with acks=1 as soon as a leader takes it. Returns its offset.
+    /// Writes a record with acks=1, and retries until a leader accepts it. Returns the record's offset.
     async fn write_one(&self, topic: &str) -> Result<i64, Failure> {
         let request = ProduceRequest {
             acks: 1,

@@ -1,4 +1,5 @@
-//! The time of list and describe requests: for one item it must be constant, and for all proportional.
+//! Times list and describe requests. The time must be constant for a single item, and at most proportional for all
+//! items.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ use crate::{Failure, committed};
 
 const FLOOR: Amount = Amount::Time(Duration::from_millis(5));
 const COMMAND_FLOOR: Amount = Amount::Time(Duration::from_millis(250));
-/// The timestamp with which ListOffsets finds the record that has the greatest.
+/// The special timestamp that makes ListOffsets return the record with the largest timestamp.
 const MAX_TIMESTAMP: i64 = -3;
 
 /// Times requests to one node.
@@ -147,7 +148,7 @@ impl Aged<'_> {
 }
 
 impl Timer<'_> {
-    /// Adds the median time of the request, once it succeeds.
+    /// Repeats the request, and adds the median time of the successful attempts as a cost.
     async fn time<R: Request + 'static>(
         &mut self,
         what: &'static str,
@@ -162,7 +163,7 @@ impl Timer<'_> {
         while times.len() < count {
             let begun = Instant::now();
             let is_done = match self.connection.call(request, version).await {
-                // The whole response has arrived, but has more entries than this client decodes.
+                // This counts as a success: the whole response arrived, but has more entries than this client decodes.
                 Err(ClientError::Malformed {
                     error: DecodeError::TooManyElements { .. },
                     ..

@@ -18,8 +18,7 @@ pub(super) struct Saturator {
 }
 
 impl Saturator {
-    /// Each writer overwrites and syncs a file of `file_bytes` in `folder` again and again. The files
-    /// have no names.
+    /// Starts the threads. Each writer repeatedly overwrites and syncs an unnamed file of `file_bytes` in `folder`.
     pub(super) fn start(folder: &Path, file_bytes: u64) -> Result<Self, Failure> {
         let mut saturator = Self {
             is_stopped: Arc::default(),

@@ -28,7 +28,7 @@ pub(super) struct Bulk<P> {
 }
 
 impl<P: Fn(u64) -> (String, i32)> Bulk<P> {
-    /// For produce requests, of which a connection serves several at a time.
+    /// Creates a sender for Produce requests, which a broker handles concurrently on one connection.
     pub(super) const fn pipelined(version: i16, in_flight: usize, place: P) -> Self {
         Self {
             version,
@@ -38,7 +38,7 @@ impl<P: Fn(u64) -> (String, i32)> Bulk<P> {
         }
     }
 
-    /// For requests that a connection serves one after the other.
+    /// Creates a sender for coordinator requests, which a broker handles one at a time per connection.
     pub(super) const fn to_coordinators(version: i16, place: P) -> Self {
         Self {
             version,
@@ -105,7 +105,7 @@ pub(super) async fn current_view(cluster: &Cluster) -> Result<View, Failure> {
     }
 }
 
-/// Returns the numbers of the requests to repeat.
+/// Sends the requests over one connection, and returns the numbers of those that must be retried.
 async fn send_over<R: Request<Response: Send> + Send + 'static>(
     connection: Connection,
     version: i16,
@@ -127,7 +127,7 @@ async fn send_over<R: Request<Response: Send> + Send + 'static>(
     }
 }
 
-/// False if the response has a retriable error; any other error is a failure.
+/// Returns `false` if the response has a retriable error. Any other error is a failure.
 pub(super) fn has_succeeded<T: Response>(response: &T) -> Result<bool, Failure> {
     let mut errors = Vec::new();
     response.visit_errors(&mut |code| errors.extend((code != 0).then_some(code)));

@@ -1,6 +1,6 @@
 //! An idempotent producer that writes to each partition of a topic every few milliseconds, with acks=all.
 //!
-//! It has a thread of its own, so that the run's other work does not count as a gap.
+//! The producer has its own thread, so that the run's other work does not count as a gap.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ pub(super) struct Steady {
 
 #[derive(Clone, Debug, Default)]
 struct Observed {
-    /// The last acknowledgement of each partition.
+    /// The time of each partition's last acknowledgement.
     acknowledged: [Option<Instant>; 3],
     longest_gap: Duration,
     failure: Option<Failure>,
@@ -52,8 +52,8 @@ impl Steady {
         Ok(steady)
     }
 
-    /// The longest time between two acknowledgements of one partition since the last call. Waits for the
-    /// end of a gap that has begun.
+    /// Returns the longest time between two acknowledgements of one partition since the last call. If a gap is in
+    /// progress, waits for it to end.
     pub(super) async fn take_gap(&self) -> Result<Duration, Failure> {
         let (called, mut receiver) = (Some(Instant::now()), self.receiver.clone());
         let has_ended = |observed: &Observed| {
@@ -70,7 +70,7 @@ impl Steady {
     }
 }
 
-/// Returns only with a failure.
+/// Produces forever, and returns only if it fails.
 async fn produce(
     bootstrap: &str,
     topic: &str,

@@ -1,7 +1,8 @@
-//! Kafka's runs between ours, and its figures beside ours, in the same words in every part.
+//! Interleaves Kafka's runs with Chronik's, and reports Kafka's figures next to Chronik's in the same way for every
+//! part.
 //!
-//! A run of Kafka's takes half a minute, or minutes: there are few of them, and none in the short form.
-//! What a part has of both systems is in the order of [`System`]: ours first.
+//! A Kafka run takes from half a minute to several minutes, so there are few of them, and none in the short form.
+//! Arrays with one entry per system follow the order of [`System`]: Chronik first.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use crate::cluster::{Cluster, System};
 use crate::latencies::Latencies;
 use crate::{Failure, Outcome, Setup, Size};
 
-/// What Kafka has to do with a part.
+/// Decides whether Kafka takes part in a measurement, and reports its results.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Beside<'a> {
     setup: &'a Setup,
@@ -29,13 +30,13 @@ impl<'a> Beside<'a> {
         self.wants_kafka() && self.setup.kafka.is_some()
     }
 
-    /// Whose turn it is in each run, and the number of that run among theirs, from 1.
+    /// Returns the order of the runs: each run's system, and its number among that system's runs, from 1.
     pub(super) fn turns(self, [ours, kafka]: [usize; 2]) -> Vec<(System, usize)> {
         let kafka = if self.has_kafka() { kafka } else { 0 };
         spread([ours, kafka])
     }
 
-    /// The clusters of the systems that take part, started and whole.
+    /// Starts a cluster for each system that takes part, and waits until all its replicas are in sync.
     pub(super) async fn clusters(
         self,
         make: impl Fn(System) -> Result<Cluster, Failure>,
@@ -52,7 +53,7 @@ impl<'a> Beside<'a> {
         Ok(clusters)
     }
 
-    /// Adds a row with Kafka's times. By the same percentile, ours may not be longer.
+    /// Adds a row with Kafka's times. The target is that Chronik's time at the same percentile is not longer.
     pub(super) fn judge(
         self,
         outcome: &mut Outcome,
@@ -72,7 +73,7 @@ impl<'a> Beside<'a> {
         Ok(())
     }
 
-    /// Adds a row with what else came of some runs of Kafka's.
+    /// Adds an informational row with another result of Kafka's runs.
     pub(super) fn figure(
         self,
         outcome: &mut Outcome,
@@ -85,8 +86,8 @@ impl<'a> Beside<'a> {
         Ok(())
     }
 
-    /// What the row is about. There is none in the short form, and one that says so where Kafka is
-    /// missing.
+    /// Returns the label for a row of Kafka's results. Returns `None` in the short form, and also if Kafka is missing,
+    /// in which case it adds a row that says so.
     fn what(self, outcome: &mut Outcome, runs: usize) -> Result<Option<String>, Failure> {
         const SAME: &str = "the same with Kafka";
         if !self.wants_kafka() {
@@ -100,12 +101,12 @@ impl<'a> Beside<'a> {
     }
 }
 
-/// Spreads Kafka's runs evenly between ours, so that what drifts hits both alike.
+/// Spreads Kafka's runs evenly between Chronik's, so that any drift affects both systems equally.
 fn spread([ours, kafka]: [usize; 2]) -> Vec<(System, usize)> {
     let (mut turns, mut done) = (Vec::new(), 0);
     for run in 1..=ours {
         turns.push((System::Chronik, run));
-        // Each is due in the middle of its share of ours.
+        // Each Kafka run goes in the middle of its share of Chronik's runs.
         let due = (2 * run * kafka + ours) / (2 * ours);
         turns.extend((done + 1..=due).map(|run| (System::Kafka, run)));
         done = due;

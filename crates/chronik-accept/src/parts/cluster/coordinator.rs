@@ -1,9 +1,9 @@
-//! `kill -9` of the node that coordinates groups: how long until others give them their offsets.
+//! Kills a group coordinator with `kill -9`, and measures how long other nodes take to serve the groups' offsets.
 //!
-//! All groups are in partitions of `__consumer_offsets` that the same node leads. When it is killed, a
-//! node that is left is asked where they are until it names others for all of these partitions, and
-//! those are asked for all offsets of one group of each until they are what was committed. Then every
-//! group is read; the killed node comes back and is elected again.
+//! All groups are in partitions of `__consumer_offsets` that the same node leads. After that node is killed,
+//! FindCoordinator is sent to a surviving node until it names new coordinators for all these partitions. The offsets of
+//! one group per partition are then fetched until they match what was committed. Finally every group is read, and the
+//! killed node is restarted and elected leader again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ use crate::{Failure, Outcome, Setup, Size};
 const LOADED_MAX: Duration = Duration::from_secs(1);
 
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
-/// The first version that takes many groups.
+/// The first FindCoordinator version that accepts several groups.
 const FIND_COORDINATOR: i16 = 4;
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -45,7 +45,8 @@ async fn coordinator(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut right = [0, 0];
     for (system, run) in beside.turns([runs, 3]) {
         let at = system as usize;
-        // Who may take over goes along with the offsets a little later than they are committed.
+        // Waits before the kill, because the replicas that may take over catch up with the offsets slightly after the
+        // commit.
         tokio::time::sleep(size.pick(Duration::from_secs(3), Duration::from_millis(500))).await;
         let taken = coordinated[at].fail().await?;
         progress(format_args!("coordinator: {system:?} {run}: {taken:?}"));
@@ -82,39 +83,40 @@ async fn coordinator(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Groups that one node coordinates while nothing fails.
+/// A cluster with groups that are all coordinated by the same node, as long as no node fails.
 #[derive(Debug)]
 struct Coordinated {
     cluster: Cluster,
     node: i32,
-    /// The partitions of `__consumer_offsets` that it leads.
+    /// The partitions of `__consumer_offsets` that `node` leads.
     led: BTreeSet<i32>,
     groups: Vec<i32>,
-    /// One of them in each of these partitions.
+    /// One group from each of the partitions in `led`.
     asked: Vec<i32>,
 }
 
-/// What one failure came to.
+/// The measurements of one coordinator failover.
 #[derive(Clone, Copy, Debug)]
 struct Taken {
-    /// From the kill until others were named as the coordinators.
+    /// The time from the kill until other nodes were named as the coordinators.
     named: Duration,
-    /// From the kill until they had given the right offsets.
+    /// The time from the kill until the new coordinators returned the correct offsets.
     right: Duration,
-    /// How many offsets were what was committed.
+    /// The number of fetched offsets that matched what was committed.
     offsets: usize,
 }
 
 impl Coordinated {
-    /// Commits all offsets of so many groups.
+    /// Creates `count` groups with the same coordinator, and commits all their offsets.
     async fn new(cluster: Cluster, count: usize) -> Result<Self, Failure> {
         cluster.create(TOPIC, PARTITIONS).await?;
         let client = connect(&cluster.bootstrap()).await?;
-        // It makes the topic of the offsets.
+        // This first request creates `__consumer_offsets`.
         client.group_offsets(&name(0)).await?;
         cluster.known(CONSUMER_OFFSETS, SHARDS).await?;
         let views = cluster.whole().await?;
-        // A new controller would have to be found first.
+        // The node to kill is not the controller, because the failover would otherwise have to wait for a controller
+        // election.
         let controller = cluster.controller().await?;
         let node = another_than(controller);
         let is_led = |shard: &i32| views[0].leader(CONSUMER_OFFSETS, *shard) == Some(node);
@@ -125,7 +127,8 @@ impl Coordinated {
         let groups = (0..).filter(|group| led.contains(&shard(*group)));
         let groups: Vec<i32> = groups.take(count).collect();
         let asked = one_of_each_shard(&groups);
-        // A coordinator that has only just begun may say so, and this client asks again.
+        // Waits until the coordinator is ready: one that has just started may return a retriable error, which this
+        // client retries.
         for group in &asked {
             client.group_offsets(&name(*group)).await?;
         }
@@ -139,7 +142,7 @@ impl Coordinated {
         })
     }
 
-    /// Kills the coordinator, and makes good for it.
+    /// Kills the coordinator and measures the failover. Then restarts the node and restores its leaderships.
     async fn fail(&mut self) -> Result<Taken, Failure> {
         let left = Connection::connect(self.cluster.address(another_than(self.node))).await?;
         let begun = Instant::now();
@@ -167,8 +170,8 @@ impl Coordinated {
         })
     }
 
-    /// Asks a node until it names others than the killed one for all groups that are asked for; each
-    /// with the address of its next coordinator.
+    /// Sends FindCoordinator to a surviving node until no sampled group has the killed node as its coordinator. Returns
+    /// each group with the address of its new coordinator.
     async fn successors(
         &self,
         left: &Connection,
@@ -184,7 +187,7 @@ impl Coordinated {
             let named = response.coordinators.iter();
             let named = named.filter(|c| c.error_code == 0 && c.node_id != self.node);
             let named: Vec<String> = named.map(|c| format!("{}:{}", c.host, c.port)).collect();
-            // Answers come in the order of the keys.
+            // The response lists the coordinators in the order of the request's keys.
             if named.len() == self.asked.len() {
                 return Ok(self.asked.iter().copied().zip(named).collect());
             }
@@ -196,7 +199,7 @@ impl Coordinated {
         }
     }
 
-    /// How many offsets of all groups their next coordinators have right.
+    /// Returns how many offsets of all groups the new coordinators return correctly.
     async fn count_right(&self, successors: &[(i32, String)]) -> Result<usize, Failure> {
         let of_shard = successors.iter().map(|(group, node)| (shard(*group), node));
         let of_shard: BTreeMap<i32, &String> = of_shard.collect();

@@ -1,9 +1,10 @@
-//! CPU that three nodes take together for a GB of produce with acks=all, beside three of a real Kafka.
+//! Measures the total CPU time that three nodes use per GB produced with acks=all, compared with three Apache Kafka
+//! nodes.
 //!
-//! Both clusters run all the time, since a virtual machine needs many records to become itself; the
-//! one that is not written to takes next to nothing, and what it takes is its own. The page cache is
-//! full before each run: the first touch of free memory costs more than the rest of a produce. What
-//! was written is read back before its figure counts.
+//! Both clusters run the whole time, because a JVM needs many records to warm up. The idle cluster uses almost no CPU,
+//! and that CPU is not charged to the other cluster. The page cache is filled before each run, because the first touch
+//! of free memory costs more than the rest of a produce. A figure counts only after the written records have been read
+//! back.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -22,9 +23,9 @@ use crate::process::Cpu;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size, kafka, tools};
 
-/// Of Kafka's CPU.
+/// Chronik's CPU time as a ratio of Kafka's.
 const CPU: Check = Check::at_most(0.52, 0.33);
-/// Of Kafka's throughput.
+/// Chronik's throughput as a ratio of Kafka's.
 const SPEED: Check = Check::at_least(1.2, 2.0);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -91,7 +92,7 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome.unjudged_if_short(size))
 }
 
-/// Writes rounds until the CPU per GB is level; returns whether it is.
+/// Writes warm-up rounds until the CPU per GB stops changing. Returns whether it did so within `rounds`.
 async fn warm(
     cluster: &Cluster,
     producer: Producer<'_>,
@@ -126,7 +127,7 @@ struct Said {
 #[derive(Clone, Copy)]
 enum Producer<'a> {
     Librdkafka(&'a Librdkafka),
-    /// `kafka-producer-perf-test` with its defaults, which the task runner at this path starts.
+    /// `kafka-producer-perf-test` with its defaults. The path is that of the task runner, which starts it.
     Java(&'a Path),
 }
 

@@ -1,7 +1,7 @@
-//! A partition's leader falls silent: its link is cut, so that nothing refuses and nothing ends.
+//! A partition's leader stops responding because its link is cut, so no connection is refused or closed.
 //!
-//! Nobody can tell that from a slow network before its session is over. Where this process may not
-//! make networks, the node is stopped with SIGSTOP instead: its system still takes connections.
+//! Until the broker's session expires, this is indistinguishable from a slow network. If this process may not create
+//! network namespaces, the node is paused with SIGSTOP instead, in which case its kernel still accepts connections.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::librdkafka::Librdkafka;
 use crate::setup::block_on;
 use crate::{Failure, Outcome, Setup, Size};
 
-/// A broker's session, and what a client may need beyond it.
+/// A broker's session timeout, plus the time that a client may need after it.
 const GAP_MAX: Duration = Duration::from_secs(3);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -56,7 +56,7 @@ async fn cut(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         ours.told(95),
         ours.percentile(95) < size.bound(GAP_MAX),
     );
-    // Kafka waits for its default session of 9 s.
+    // Kafka's gap is only informational, because Kafka waits for its default session timeout of 9 s.
     let kafka = Latencies::new(kafka);
     let kafka_runs = judgements[System::Kafka as usize].len();
     beside.figure(&mut outcome, kafka_runs, || {

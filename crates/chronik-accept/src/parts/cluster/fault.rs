@@ -1,4 +1,4 @@
-//! One failure of a partition's leader, and what a producer sees of it.
+//! Injects one failure of a partition's leader, and measures its effect on a producer.
 
 use std::time::{Duration, Instant};
 
@@ -12,17 +12,18 @@ use crate::parts::millis;
 use crate::setup::progress;
 use crate::{Failure, Setup};
 
-/// Every node leads some of them.
+/// Enough partitions for every node to lead some.
 const PARTITIONS: i32 = 6;
 
-/// Acknowledgements before the failure, at least; those after it are more than were under way.
+/// The minimum number of acknowledgements to wait for before and after the failure. `AFTER` exceeds the number of
+/// records that can be in flight.
 const BEFORE: usize = 100;
 const AFTER: usize = 400;
 
-/// After how long a request to who is silent is given up. By itself librdkafka waits for a minute.
+/// The timeout for a request to an unresponsive node. librdkafka's default is a minute.
 pub(super) const SOCKET_TIMEOUT_MS: &str = "500";
 
-/// Who fails, and how.
+/// Which node fails, and how.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
     /// `kill -9` of a leader that is not the controller.
@@ -33,14 +34,14 @@ pub(super) enum Fault {
     Silence,
 }
 
-/// What one failure came to.
+/// The measurements of one failure.
 pub(super) struct Failed {
     pub(super) gap: Duration,
     pub(super) judgement: Judgement,
 }
 
 impl Fault {
-    /// Lets it happen once, on a topic of its own, and makes good for it. Runs are numbered.
+    /// Injects the fault once, on a new topic, and then restores the cluster. `run` is the number of this run.
     pub(super) async fn once(
         self,
         setup: &Setup,
@@ -72,7 +73,8 @@ impl Fault {
         };
         let place = (topic.as_str(), partition);
         let mut sender = Sender::start(client, &cluster.bootstrap(), place, 1, further)?;
-        // librdkafka looks after its partitions once a second: not always at the same point of that.
+        // The wait varies between runs, so that the fault hits different points of librdkafka's once-a-second check of
+        // its partitions.
         sender.progress(BEFORE + run * 77 % 200).await?;
         let failed = Instant::now();
         match self {
@@ -88,7 +90,8 @@ impl Fault {
         cluster.whole().await?;
         let heard = sender.finish().await?;
         if self == Self::Silence {
-            // A node that keeps dropping out without a restart steps aside, for longer each time.
+            // The node is restarted, because a node that keeps dropping out without a restart steps aside for longer
+            // each time.
             cluster.kill(leader)?;
             cluster.start(leader)?;
             cluster.whole().await?;

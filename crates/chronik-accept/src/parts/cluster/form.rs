@@ -1,9 +1,9 @@
-//! From starting nodes to the first record that a majority has on disk: on three empty directories, and
-//! later, when the cluster is there and its nodes start again.
+//! Measures the time from starting the nodes until a majority has the first record on disk: once on three empty
+//! directories, and once when the nodes of an existing cluster restart.
 //!
-//! The client is there before the nodes, tries to connect every millisecond, makes a topic with three
-//! replicas as soon as it may, and writes 1 KiB to its leader with acks=all. Two nodes are enough for a
-//! later start: the third stays away.
+//! The client starts before the nodes are up, tries to connect every millisecond, creates a topic with three replicas
+//! as soon as it can, and writes 1 KiB to the topic's leader with acks=all. For the restart two nodes are enough, so
+//! the third stays down.
 
 use std::time::{Duration, Instant};
 
@@ -60,7 +60,7 @@ async fn form(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// How long it takes from the first start of all nodes, and from a later one of the second.
+/// Returns the time to the first record after the initial start of all nodes, and after the restart of the second node.
 async fn once(setup: &Setup, system: System) -> Result<[Duration; 2], Failure> {
     let mut cluster = Cluster::of(setup, system, "form")?;
     let begun = Instant::now();
@@ -81,7 +81,7 @@ async fn first_record(cluster: &Cluster, topic: &str, begun: Instant) -> Result<
     let request = produce_request(topic, 0, batch_of_one(0, 1024)?);
     let first = connect_early(cluster.address(NODES[0]), begun).await?;
     create_replicated(&first, topic, 1).await?;
-    // Who leads may be news to some node for a moment.
+    // The produce is retried, because a node may briefly not know the new leader yet.
     loop {
         let produced = match leader(cluster, topic).await {
             Ok(leader) => leader.call(&request, PRODUCE).await.map_err(Failure::from),
@@ -95,7 +95,7 @@ async fn first_record(cluster: &Cluster, topic: &str, begun: Instant) -> Result<
     }
 }
 
-/// A connection to who leads the topic, as the first node tells.
+/// Connects to the leader of the topic, according to the first node's metadata.
 async fn leader(cluster: &Cluster, topic: &str) -> Result<Connection, Failure> {
     let view = View::ask(cluster.address(NODES[0])).await?;
     let leader = view.leader(topic, 0);

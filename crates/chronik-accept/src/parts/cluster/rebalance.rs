@@ -3,8 +3,8 @@
 //! librdkafka produces records of 10 kB to the partitions in turn. A latency counts from the time at
 //! which its record was due, so it includes the client's retries after a change of leader.
 //!
-//! The throttle governs what a new replica receives until it is in sync. That is measured from
-//! outside: the size of each new replica's log files when it is first seen in the ISR.
+//! The throttle limits what a new replica receives until it is in sync. The run measures those bytes from outside, as
+//! the size of each new replica's log files when the replica is first seen in the ISR.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -26,9 +26,9 @@ const TOPIC: &str = "rebalance";
 const NEW_NODE: i32 = 4;
 const RECORD_BYTES: u64 = 10_000;
 
-/// The share by which the measured rate may differ from the throttle.
+/// The fraction by which the measured rate may differ from the throttle.
 const TOLERANCE: f64 = 0.15;
-/// Between two checks of the ISRs.
+/// The interval between two checks of the ISRs.
 const POLL: Duration = Duration::from_millis(250);
 
 const THROTTLED_BYTES: &str = r#"chronik_replication_throttled_bytes_total{throttle="move_in"}"#;
@@ -38,12 +38,12 @@ struct Scale {
     partitions: u64,
     /// Records written before the load starts.
     backlog: u64,
-    /// Between two records of the load.
+    /// The interval between two records of the load.
     every_ms: u64,
     warm_up: Duration,
     /// How long latencies are measured before the move.
     baseline: Duration,
-    /// Bytes per second.
+    /// The throttle for replica moves, in bytes per second.
     throttle: u64,
 }
 
@@ -155,7 +155,7 @@ async fn rebalance(
     Ok(())
 }
 
-/// Three voters with the topic and its backlog, and an empty fourth node.
+/// Starts three voters that hold the topic and its backlog, and an empty fourth node.
 fn prepare<'a>(
     setup: &'a Setup,
     scale: Scale,
@@ -188,7 +188,7 @@ fn prepare<'a>(
     )))?;
     cluster.add(NEW_NODE)?;
     cli.wait_healthy(4)?;
-    // Otherwise the backlog's writeback would slow down the baseline.
+    // The backlog is written back now, because its writeback would otherwise slow down the baseline measurement.
     disk::write_back()?;
     Ok(cluster)
 }
@@ -208,8 +208,8 @@ fn moving_to_new_node(plan: &Value) -> Result<BTreeSet<i32>, Failure> {
     }
 }
 
-/// Waits until the new node is in the ISR of all these partitions. Returns the sum of its logs' sizes,
-/// each at the time at which it joined.
+/// Waits until the new node is in the ISR of all partitions in `moving`. Returns the total size of its logs, each
+/// measured when the node joined that partition's ISR.
 async fn copied_until_in_sync(
     cluster: &Elastic<'_>,
     client: &Client,

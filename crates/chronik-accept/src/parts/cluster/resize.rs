@@ -1,9 +1,9 @@
-//! A cluster grows from one node to three and five, and shrinks to three and one, by `chronik`
-//! commands alone, while librdkafka produces to each partition and consumes in a group.
+//! A cluster grows from one node to three and then five, and shrinks back to three and then one, using only `chronik`
+//! commands. Meanwhile librdkafka produces to each partition and consumes in a group.
 //!
-//! The clients are given only the first node's address, and that node is not the one that remains.
-//! One node is killed before it is removed. The gap after that kill is the only unplanned one; every
-//! other moment of the run belongs to a planned step.
+//! The clients are given only the first node's address, and that node is removed along the way. One node is killed
+//! before it is removed. The gap after that kill is the only unplanned gap; every other moment of the run belongs to a
+//! planned step.
 
 use std::time::{Duration, Instant};
 
@@ -24,16 +24,17 @@ const GAP_MAX: Duration = Duration::from_secs(1);
 
 const TOPIC: &str = "resize";
 const PARTITIONS: i32 = 6;
-/// Has no clients; its partitions do not divide evenly among three or five nodes.
+/// A topic without clients, whose partitions do not divide evenly among three or five nodes.
 const IDLE_TOPIC: &str = "idle";
 
 const GROUP: &str = "consumers";
-/// Has no members, so its offsets must not change.
+/// A group without members, whose offsets therefore must not change.
 const IDLE_GROUP: &str = "idle";
 
-/// The acknowledgements of each producer that end a step: half a second's worth.
+/// A step ends once each producer has this many further acknowledgements, which take half a second.
 const AFTER_STEP: usize = 100;
-/// The same after the kill, where a backlog is acknowledged at once.
+/// The number of acknowledgements to wait for after the kill. It exceeds `AFTER_STEP`, because the backlog is
+/// acknowledged all at once.
 const AFTER_KILL: usize = 400;
 
 const POLL: Duration = Duration::from_millis(100);
@@ -74,13 +75,13 @@ async fn resize(
 }
 
 struct Resize<'a> {
-    /// One for each partition.
+    /// One sender for each partition.
     senders: Vec<Sender>,
     follower: Follower,
     cluster: Elastic<'a>,
-    /// When the load was up.
+    /// When the clients had all started.
     begun: Instant,
-    /// Each step with its end, which is the beginning of the next.
+    /// The name and end time of each step. A step begins when the previous one ends.
     steps: Vec<(String, Instant)>,
     /// The group's offsets after the previous step.
     committed: GroupOffsets,
@@ -122,8 +123,8 @@ impl<'a> Resize<'a> {
         self.end_step(format!("adding nodes {ids:?}")).await
     }
 
-    /// Internal topics gain their replicas one partition at a time, and a rebalance evens out only
-    /// the replicas that exist when it is planned.
+    /// Waits until the internal topics have three in-sync replicas. They gain replicas one partition at a time, and a
+    /// rebalance evens out only the replicas that exist when it is planned.
     async fn wait_for_internal_replicas(&self) -> Result<(), Failure> {
         let client = connect(&self.cluster.bootstrap()).await?;
         loop {
@@ -194,7 +195,7 @@ impl<'a> Resize<'a> {
         Ok(client.describe_quorum().await?.leader.get())
     }
 
-    /// Fails unless exactly the running nodes are registered and vote, and the group commits on every
+    /// Fails unless exactly the running nodes are registered and are voters, and the group commits new offsets on every
     /// partition.
     async fn check_stage(&mut self) -> Result<(), Failure> {
         let nodes = self.cluster.running().len();
@@ -261,7 +262,7 @@ impl<'a> Resize<'a> {
         Ok(())
     }
 
-    /// Stops the clients, and judges what they saw and what the last node holds.
+    /// Stops the clients, and checks their results and the records that the last node holds.
     async fn finish(
         mut self,
         setup: &Setup,
@@ -360,7 +361,7 @@ fn key(partition: i32) -> (String, PartitionId) {
     (TOPIC.to_owned(), PartitionId::new(partition))
 }
 
-/// The process in the history that produces to a partition.
+/// The history's process number for the producer of a partition.
 const fn stream(partition: i32) -> u32 {
     partition.unsigned_abs() + 1
 }

@@ -1,9 +1,9 @@
-//! Every node is restarted in turn with SIGTERM while producers and a consumer group go on, and the
-//! same with a real Kafka, in turns.
+//! Restarts every node in turn with SIGTERM while producers and a consumer group keep running. Chronik's runs are
+//! interleaved with runs on Apache Kafka.
 //!
-//! A client sees an error when a record is not delivered or when a poll returns one; librdkafka's own
-//! retries, lost connections and re-joins are none. The gap of a restart is the longest that any of
-//! three producers saw, one for each partition.
+//! A failed delivery or an error from a poll counts as a client error. librdkafka's internal retries, lost connections
+//! and rejoins do not. There are three producers, one for each partition, and the gap of a restart is the longest gap
+//! that any of them saw.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use crate::{Failure, Outcome, Setup, Size};
 const WORST_MAX: Duration = Duration::from_secs(1);
 const TOPIC: &str = "rolling";
 
-/// Acknowledgements of each producer before the first restart, and after each.
+/// The number of acknowledgements that each producer must get before and after each restart.
 const BETWEEN: usize = 200;
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -69,7 +69,7 @@ struct Rolled {
 }
 
 impl Rolled {
-    /// Errors, and what was read, in words.
+    /// Describes the errors and how many records were read.
     fn told(&self) -> String {
         let (read, acknowledged) = (self.read, self.acknowledged);
         let first = self.errors.first().map(|e| format!(" ({e})"));
