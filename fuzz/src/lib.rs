@@ -1,4 +1,4 @@
-//! What the fuzz targets share: a table of Kafka's requests, and the check of one body.
+//! Shared code of the fuzz targets: a table of Kafka's request types, and the check of one request body.
 
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use chronik_protocol::{Decoder, Encoder, Limits, Message, Trailing, generated};
 
-/// Small, so that short inputs reach the limits.
+/// The decoding limits are small, so that short inputs reach them.
 pub const LIMITS: Limits = Limits {
     elements_max: 1000,
     tagged_max: 20,
@@ -15,7 +15,7 @@ pub const LIMITS: Limits = Limits {
 
 /// One of Kafka's requests.
 pub struct RequestType {
-    /// Such as `ProduceRequest`.
+    /// The message name, such as `ProduceRequest`.
     pub name: &'static str,
     /// The versions in the schema.
     pub versions: RangeInclusive<i16>,
@@ -39,7 +39,8 @@ pub static REQUESTS: LazyLock<Vec<RequestType>> = LazyLock::new(|| {
     all
 });
 
-/// A body that decodes stays within the memory limit, and its encoding is a fixed point.
+/// Checks that a body that decodes stays within the memory limit, and that its encoding is unchanged by another decode
+/// and encode.
 fn check<M: Message>(body: Bytes, version: i16) {
     let mut decoder = Decoder::new(body, LIMITS);
     let Ok(message) = M::decode(&mut decoder, version) else {

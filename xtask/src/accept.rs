@@ -1,8 +1,8 @@
-//! `cargo xtask accept`: builds the node and the program `accept`, and passes its arguments on to that.
+//! `cargo xtask accept`: builds the node and the `accept` program, and runs that program with the task's arguments.
 //!
-//! The long form measures the release binary and writes a page to `target/accept`. Each part's result
-//! is kept in `target/accept/parts`, and not measured again for the same commit. The short form is a
-//! stage of `verify`: the same code with small counts, on the binary that the other tests use.
+//! The long form measures the release binary and writes a report to `target/accept`. Each part's result is kept in
+//! `target/accept/parts`, and is not measured again for the same commit. The short form is a stage of `verify`: it runs
+//! the same code with small counts, on the binary that the other tests use.
 
 mod upgrade;
 
@@ -27,14 +27,14 @@ const NAMES: [&str; 7] = [
 ];
 const CLUSTER: &str = "cluster";
 const COMPARE: &str = "compare";
-/// The runs whose load comes from `accept` itself, which must then be optimised.
+/// The runs in which `accept` itself generates the load, so that it must be built with optimisation.
 const OWN_LOAD: [&str; 3] = ["node", "storage", CLUSTER];
 
-/// Has only one form, on debug binaries, and writes no page.
+/// The upgrade run. It has only one form, uses debug binaries, and writes no report.
 const UPGRADE: &str = "upgrade";
 const UPGRADE_STEP_MAX: Duration = Duration::from_secs(1800);
 
-/// For a person: progress goes to standard error. An error when a target is missed.
+/// Runs from the command line, with progress on standard error. Returns an error if a target is missed.
 pub(crate) fn run_shown(name: &str, args: &Passed) -> Result<(), String> {
     if name == UPGRADE {
         return match (args.words.len(), args.value("--old-binary")) {
@@ -81,7 +81,7 @@ fn build(profile: &str, package: &str) -> Result<(), String> {
     })
 }
 
-/// The given binary, or this checkout's release binary, which is built first.
+/// Returns the given binary, or else builds and returns this checkout's release binary.
 pub(crate) fn release_or(binary: Option<&Path>) -> Result<PathBuf, String> {
     match binary {
         Some(path) => existing(path),
@@ -94,7 +94,7 @@ fn existing(path: &Path) -> Result<PathBuf, String> {
         .map_err(|e| format!("{}: {e}", path.display()))
 }
 
-/// The stage of `verify`: the parts that measure no time, with small counts.
+/// The `verify` stage that runs the parts without time measurements, with small counts.
 pub(crate) fn run_untimed(log: &Path, deadline: Duration) -> Result<(), String> {
     run_logged(&mut build_tested(), log, deadline)?;
     run_logged(
@@ -104,15 +104,15 @@ pub(crate) fn run_untimed(log: &Path, deadline: Duration) -> Result<(), String> 
     )
 }
 
-/// The stage of `verify --full`: every part, with small counts.
+/// The `verify --full` stage that runs every part, with small counts.
 pub(crate) fn run_short(log: &Path, deadline: Duration) -> Result<(), String> {
     run_logged(&mut build_tested(), log, deadline)?;
-    // One that fails does not keep the others from running.
+    // A failed run does not stop the other runs.
     let results = NAMES.map(|name| run_logged(&mut short(name)?, log, deadline));
     results.into_iter().collect()
 }
 
-/// The stage of `verify --full`: a rolling upgrade from each old commit. Each step gets `deadline`.
+/// The `verify --full` stage that runs a rolling upgrade from each old commit. `deadline` applies to each step.
 pub(crate) fn run_upgrade(log: &Path, deadline: Duration) -> Result<(), String> {
     let mut runs = upgrades(None, log, deadline)?;
     runs.iter_mut()
@@ -128,7 +128,7 @@ fn upgrade_shown(old_binary: Option<&Path>) -> Result<(), String> {
     runs.iter_mut().try_for_each(run_shown_to_end)
 }
 
-/// Builds the binaries; returns the commands that upgrade a cluster from each old one to the new one.
+/// Builds the binaries, and returns the commands that upgrade a cluster from each old binary to the new one.
 fn upgrades(given: Option<&Path>, log: &Path, deadline: Duration) -> Result<Vec<Command>, String> {
     let old = match given {
         Some(path) => vec![existing(path)?],
@@ -144,7 +144,7 @@ fn upgrades(given: Option<&Path>, log: &Path, deadline: Duration) -> Result<Vec<
     old.iter().map(from).collect()
 }
 
-/// The short form of a run, on the debug build.
+/// Returns the command for the short form of a run, on the debug build.
 fn short(name: &str) -> Result<Command, String> {
     let mut run = runner(name, "debug", true, None)?;
     run.args(["--short", "--binary"])
@@ -152,7 +152,8 @@ fn short(name: &str) -> Result<Command, String> {
     Ok(run)
 }
 
-/// The `accept` program of a profile. It empties its work folder, so each form of each run has its own.
+/// Returns the command that runs `accept` as built with `profile`. The program empties its work folder, so each form of
+/// each run gets its own folder.
 fn runner(
     name: &str,
     profile: &str,
@@ -178,7 +179,7 @@ fn runner(
     if [CLUSTER, COMPARE].contains(&name) {
         match rdkafka::build(&log) {
             Ok(program) => _ = run.arg("--librdkafka").arg(program),
-            // Its parts are skipped by name.
+            // `accept` then skips the parts that need librdkafka, and names them.
             Err(reason) => eprintln!("no librdkafka: {reason}"),
         }
     }
@@ -193,8 +194,8 @@ fn runner(
     Ok(run)
 }
 
-/// What runs a program in a network of its own, where the system lets us: nobody else has ports
-/// there, and links can be made and cut.
+/// Returns the command prefix that runs a program in its own network namespace, or `None` if the system does not allow
+/// that. In the namespace, no other process uses ports, and links can be created and cut.
 fn apart() -> Option<&'static [&'static str]> {
     const WAYS: [&[&str]; 2] = [
         &["unshare", "--net"],
@@ -210,8 +211,8 @@ fn apart() -> Option<&'static [&'static str]> {
     WAYS.iter().find(works).copied()
 }
 
-/// What is accepted. Uncommitted changes, and foreign binaries or flags, are numbered by the clock,
-/// so that their results are never reused.
+/// Returns the label of the code under test: the commit id. With uncommitted changes, or with flags that change what is
+/// run (`is_foreign`), the label includes the current time, so that the results are never reused.
 fn commit(is_foreign: bool) -> Result<String, String> {
     let git = |args: &[&str]| {
         let output = command("git").args(args).output();

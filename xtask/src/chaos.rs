@@ -1,6 +1,6 @@
 //! `cargo xtask chaos`: builds the node and the chaos run, and runs it with the third-party clients.
 //!
-//! Logs stay in `target/chaos` or `target/chaos-transactions`, and so does the data of a failed run.
+//! The logs, and the data of a failed run, stay in `target/chaos` or `target/chaos-transactions`.
 
 use crate::process::{
     Passed, build_tested, built, command, installed, root, run_logged, run_shown_to_end, target,
@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The gate injects the same faults every time, so that a failure points at the change.
+/// The flags for a plain `verify`. The fixed seed injects the same faults every time, so that a failure points to the
+/// change under test.
 const GATE: &str = "--seconds=60 --seed=1";
 const FULL: &str = "--seconds=1800";
 const TRANSACTIONS: [&str; 2] = [
@@ -18,7 +19,7 @@ const TRANSACTIONS: [&str; 2] = [
     "--transactions --seconds=300 --applications=streams,connect",
 ];
 
-/// For a person: each fault is printed as it begins.
+/// Runs from the command line, and prints each fault as it begins.
 pub(crate) fn run_shown(args: &Passed) -> Result<(), String> {
     if !args.has("--no-build") {
         run_shown_to_end(&mut build_tested())?;
@@ -26,32 +27,33 @@ pub(crate) fn run_shown(args: &Passed) -> Result<(), String> {
     args.run(&mut runner(args.has("--binary"))?)
 }
 
-/// The stage of `verify`.
+/// The `chaos` stage of `verify`.
 pub(crate) fn run_stage(is_full: bool, log: &Path, deadline: Duration) -> Result<(), String> {
     run_each(&[if is_full { FULL } else { GATE }], log, deadline)
 }
 
-/// The stage of `verify --full`.
+/// The `transactions` stage of `verify --full`.
 pub(crate) fn run_transactions(log: &Path, deadline: Duration) -> Result<(), String> {
     run_each(&TRANSACTIONS, log, deadline)
 }
 
-/// The stage of `verify --full` with faults that do not end.
+/// The `outages` stage of `verify --full`, whose faults are permanent.
 pub(crate) fn run_outages(log: &Path, deadline: Duration) -> Result<(), String> {
     run_each(&["--outages", "--outages --tls"], log, deadline)
 }
 
-/// Stops at the first failed run, whose data the next would remove.
+/// Stops at the first failed run, because the next run would delete its data.
 fn run_each(runs: &[&str], log: &Path, deadline: Duration) -> Result<(), String> {
     run_logged(&mut build_tested(), log, deadline)?;
     runs.iter()
         .try_for_each(|flags| run_logged(runner(false)?.args(flags.split(' ')), log, deadline))
 }
 
-/// The Python interpreter, Kafka's jars and the franz-go program; an error names what is missing.
+/// Returns the paths of the Python interpreter, Kafka's jars and the franz-go program, or an error that names the
+/// missing one.
 pub(crate) fn clients() -> Result<[PathBuf; 3], String> {
     let missing = |what| format!("{what} is not installed; run `cargo xtask setup`");
-    // Only the whole JDK runs a program from its source.
+    // Running a Java program from source needs the full JDK.
     let kafka_libs = setup::kafka_libs().filter(|_| installed("javac"));
     Ok([
         setup::clients_python().ok_or_else(|| missing("confluent-kafka"))?,

@@ -1,7 +1,7 @@
-//! The client suites: clients of others against the built binary, a real Kafka, or any broker.
+//! The client suites, which run third-party clients against the built binary, a real Kafka, or any other broker.
 //!
-//! The drivers are in `tests/clients/`: one in Python, and `rdkafka/` in Rust. This starts the
-//! broker, hands them its address and reads their closing lines.
+//! The test drivers are in `tests/clients/`: one in Python, and `rdkafka/` in Rust. This module starts the broker,
+//! passes its address to the drivers, and reads their summary lines.
 
 mod secured;
 
@@ -19,13 +19,13 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-/// With the long tests, several of which start a Kafka or an object store of their own. The two tests of alerts
-/// with default settings alone wait for half an hour.
+/// The deadline for a run that includes the long tests, several of which start their own Kafka or object store. The two
+/// tests of alerts with default settings alone wait for half an hour.
 pub(crate) const ALL_DRIVERS_MAX: Duration = Duration::from_secs(7200);
 const BUILD_MAX: Duration = Duration::from_secs(900);
 
-/// Settings of the broker that is started for a run, under Kafka's names: groups that form at once,
-/// prompt retention and compaction, and what kafka-python's own tests want.
+/// The settings of the broker that is started for a run, under Kafka's names. They make groups form at once, make
+/// retention and compaction prompt, and provide what kafka-python's own tests need.
 const SETTINGS: [(&str, &str); 9] = [
     ("log.cleaner.backoff.ms", "500"),
     ("log.retention.check.interval.ms", "1000"),
@@ -38,7 +38,7 @@ const SETTINGS: [(&str, &str); 9] = [
     ("num.partitions", "4"),
 ];
 
-/// A single node has an authorizer, for the tests of ACL tools; the clients are its super user.
+/// A single node runs with an authorizer, for the tests of ACL tools. The clients connect as a super user.
 const AUTHORIZER: [(&str, &str); 2] = [
     (
         "authorizer.class.name",
@@ -52,20 +52,20 @@ const READY_MAX: Duration = Duration::from_secs(30);
 const HEALTHY_MAX: Duration = Duration::from_secs(30);
 const STOP_MAX: Duration = Duration::from_secs(20);
 
-/// Which broker the drivers speak to.
+/// The broker that the drivers connect to.
 pub(crate) enum Broker {
     /// The binary of this checkout, on an empty directory.
     Built,
-    /// Three of them, through one that is not the controller.
+    /// Three nodes of the built binary. The drivers bootstrap through a node that is not the controller.
     Cluster,
-    /// A real Kafka of so many nodes, started for the run.
+    /// A real Kafka cluster with this many nodes, started for the run.
     Kafka { nodes: u16 },
-    /// Somebody else's.
+    /// A broker that is already running at this address.
     At(String),
 }
 
 impl Broker {
-    /// One that is started for the run.
+    /// Selects a broker that is started for the run.
     pub(crate) const fn started(against_kafka: bool, cluster: bool) -> Self {
         match (against_kafka, cluster) {
             (true, true) => Self::Kafka { nodes: NODES },
@@ -76,12 +76,12 @@ impl Broker {
     }
 }
 
-/// A running broker, as the drivers reach it.
+/// The addresses and paths through which the drivers reach a running broker.
 struct Endpoints<'a> {
     bootstrap: &'a str,
-    /// Its data directory, where it is a single node on this machine.
+    /// The broker's data directory, if it is a single node on this machine.
     data: Option<&'a Path>,
-    /// The listener of its schema registry, where it is the built binary.
+    /// The listener of the broker's schema registry, if the broker is the built binary.
     registry: Option<&'a Reserved>,
 }
 
@@ -102,14 +102,14 @@ pub(crate) struct Options {
     pub(crate) record: bool,
     /// Whether to leave out the tests that also run against three nodes.
     pub(crate) single_node_only: bool,
-    /// Whether to leave out the long tests, as the gate does.
+    /// Whether to leave out the long tests, as `verify` without `--full` does.
     pub(crate) is_short: bool,
     pub(crate) tier: Tier,
-    /// For each run of the drivers.
+    /// The deadline for each run of the drivers.
     pub(crate) deadline: Duration,
 }
 
-/// For a person: the drivers' lines go to standard output.
+/// Runs from the command line, and prints the drivers' output to standard output.
 pub(crate) fn run_shown(
     against_kafka: bool,
     bootstrap: Option<String>,
@@ -150,7 +150,7 @@ pub(crate) fn run(options: &Options, log: &Path) -> Result<(), String> {
     open.and(secured)
 }
 
-/// The tests on a broker without security.
+/// Runs the tests that use a broker without security.
 fn run_open(options: &Options, log: &Path) -> Result<(), String> {
     match &options.broker {
         Broker::At(bootstrap) => drive(&Endpoints::at(bootstrap), options, log),
@@ -187,7 +187,8 @@ fn run_open(options: &Options, log: &Path) -> Result<(), String> {
     }
 }
 
-/// A folder for one run. Two stages of one process may run at a time, each with its own log.
+/// Returns a scratch folder for one run. The name includes the log's name, because one process may run two stages at
+/// once, each with its own log.
 fn scratch(kind: &str, log: &Path) -> PathBuf {
     let stage = log.file_stem().unwrap_or_default().display();
     target().join(format!("clients/{kind}-{stage}-{}", std::process::id()))
@@ -213,7 +214,7 @@ fn on_one(data: &Path, options: &Options, log: &Path) -> Result<(), String> {
 }
 
 fn on_cluster(data: &Path, options: &Options, log: &Path) -> Result<(), String> {
-    // Ids begin at 0, as those of a real Kafka's nodes in a run.
+    // Node ids begin at 0, as they do in a run against a real Kafka.
     let mut cluster = Cluster::of_voters(Addresses::loopback(0)?, &binary(), data);
     let mut registries = Vec::new();
     for id in cluster.addresses.ids() {
@@ -248,7 +249,7 @@ fn binary() -> PathBuf {
     built("debug", "chronik")
 }
 
-/// Gives a node the settings of a run, and a new log file next to the stage's.
+/// Gives a node the settings for a run, and a new log file next to the stage's log.
 fn configure(launcher: &mut Launcher, log: &Path, name: &str) {
     let stage = log.file_stem().unwrap_or_default().to_string_lossy();
     let node_log = log.with_file_name(format!("{stage}-{name}.log"));
@@ -257,7 +258,7 @@ fn configure(launcher: &mut Launcher, log: &Path, name: &str) {
     for (name, value) in SETTINGS {
         launcher.setting(name, value);
     }
-    // kafka-python's own tests need it to be set, as it is in Kafka. The node replaces port 0 with
+    // kafka-python's own tests need `advertised.listeners` to be set, as it is in Kafka. The node replaces port 0 with
     // the port that it listens on.
     launcher.setting("advertised.listeners", "127.0.0.1:0");
 }
@@ -268,13 +269,13 @@ fn enable_registry(launcher: &mut Launcher) -> Result<Reserved, String> {
     Ok(port)
 }
 
-/// Fails if the node has died during the run, or does not shut down cleanly.
+/// Stops the node. Fails if it has died during the run, or does not shut down cleanly.
 fn stop(mut node: Node) -> Result<(), String> {
     node.timeout = STOP_MAX;
     Ok(node.terminate()?)
 }
 
-/// Outside CI a missing toolchain skips its suite by name; in CI it is a failure.
+/// Handles a missing toolchain: logs the suite as skipped, or fails in CI.
 fn skip(log: &Path, what: &str) -> Result<(), String> {
     if in_ci() {
         return Err(what.to_owned());
@@ -283,7 +284,7 @@ fn skip(log: &Path, what: &str) -> Result<(), String> {
     writeln!(file, "skipped suite {what}").map_err(|e| e.to_string())
 }
 
-/// Both kinds of drivers, each as far as it is installed and asked for.
+/// Runs the Python and the rdkafka driver, each if it is installed and selected.
 fn drive(endpoints: &Endpoints<'_>, options: &Options, log: &Path) -> Result<(), String> {
     let python = if !options.only.is_empty() && options.only.iter().all(|name| rdkafka::ours(name))
     {
@@ -291,7 +292,8 @@ fn drive(endpoints: &Endpoints<'_>, options: &Options, log: &Path) -> Result<(),
     } else {
         drive_python(endpoints, None, options, log)
     };
-    // It repeats the scenarios of confluent-kafka, which has the same C library.
+    // The rdkafka suite can be left out, because it repeats the scenarios of confluent-kafka, which uses the same C
+    // library.
     let is_left_out = options.single_node_only || options.is_short;
     let rdkafka = if is_left_out || !rdkafka::chosen(&options.only) {
         Ok(())
@@ -303,7 +305,8 @@ fn drive(endpoints: &Endpoints<'_>, options: &Options, log: &Path) -> Result<(),
     python.and(rdkafka)
 }
 
-/// With `secured`, which describes the broker's secured listeners, it runs the tests of those instead.
+/// Runs the Python driver. If `secured` describes the broker's secured listeners, the driver runs the security tests
+/// instead of the others.
 fn drive_python(
     endpoints: &Endpoints<'_>,
     secured: Option<&str>,
@@ -315,7 +318,7 @@ fn drive_python(
     };
     let work = scratch("work", log);
     create_dir(&work)?;
-    // The drivers skip, by name, the tests whose program is missing; in CI none may be.
+    // The drivers skip the tests whose program is missing, and name them. In CI no program may be missing.
     for program in ["kcat", "java", "javac", "node"]
         .into_iter()
         .filter(|_| in_ci())
@@ -328,7 +331,7 @@ fn drive_python(
         return Err("clients in other languages are not set up".to_owned());
     }
     let mut drivers = command(python);
-    // Bytecode next to the sources would be written outside target/.
+    // With `-B`, Python writes no bytecode next to the sources, which are outside target/.
     drivers
         .arg("-B")
         .arg(root().join("tests/clients/run.py"))

@@ -1,4 +1,4 @@
-//! Makes `crates/chronik-protocol/src/generated/` from the schema table.
+//! Generates `crates/chronik-protocol/src/generated/` from the schema table.
 //!
 //! Everything is written below `target/codegen` and formatted there first, so that checking
 //! and writing compare the same text and a failed run leaves the tree as it was.
@@ -43,7 +43,7 @@ pub(crate) fn run(check: bool) -> Result<(), String> {
         fs::remove_file(source.join(path)).map_err(|e| format!("{}: {e}", path.display()))?;
     }
     for (path, text) in &wanted {
-        // An unchanged file keeps its time stamp, so cargo does not build again for nothing.
+        // An unchanged file is not rewritten, so that its timestamp does not trigger a rebuild.
         if present.get(path) != Some(text) {
             write(&source.join(path), text)?;
         }
@@ -51,7 +51,7 @@ pub(crate) fn run(check: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Writes `files` below `scratch`, lets rustfmt loose on them and reads them back.
+/// Writes `files` below `scratch`, formats them with rustfmt, and reads them back.
 fn format(
     scratch: &Path,
     files: &BTreeMap<PathBuf, String>,
@@ -73,7 +73,7 @@ fn format(
     read_tree(scratch)
 }
 
-/// `generated.rs` and `generated/*.rs` below `dir`, by their path from there.
+/// Reads `generated.rs` and `generated/*.rs` below `dir`, keyed by their relative paths.
 fn read_tree(dir: &Path) -> Result<BTreeMap<PathBuf, String>, String> {
     let mut paths = vec![PathBuf::from(emit::ROOT)];
     if let Ok(entries) = fs::read_dir(dir.join(emit::DIR)) {

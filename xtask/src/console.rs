@@ -65,7 +65,7 @@ pub(crate) fn run(what: &Console) -> Result<(), String> {
     }
 }
 
-/// Copies the sources, and installs the pinned tools unless they are installed.
+/// Copies the sources, and installs the pinned tools unless they are already installed.
 pub(crate) fn prepare(log: &Path) -> Result<(), String> {
     for folder in FOLDERS {
         let _ = std::fs::remove_dir_all(workplace().join(folder));
@@ -90,7 +90,8 @@ pub(crate) fn check() -> Command {
     script("check")
 }
 
-/// Biome and the type checker on the npm package for tests, which has no tools of its own.
+/// Returns the commands that run Biome and the type checker on the npm package in `deploy/testing`, which has no tools
+/// of its own.
 pub(crate) fn check_npm_package() -> [Command; 2] {
     let modules = workplace().join("node_modules");
     let [mut biome, mut tsc] =

@@ -1,7 +1,7 @@
-//! `cargo xtask dist`: the tarball, the Debian package, the images, the wheel and the npm package of this machine's
-//! architecture. All have the same stripped binary; its symbols are a file beside them.
+//! `cargo xtask dist`: builds the tarball, the Debian package, the images, the wheel and the npm package for this
+//! machine's architecture. All contain the same stripped binary, whose symbols are in a separate file.
 //!
-//! The same binary and commit give the same bytes: archives have sorted names, fixed owners and the
+//! The packages are reproducible for a given binary and commit: archives have sorted names, fixed owners and the
 //! commit's time. `tests/deploy` tests the results. Absent: cross-compilation and signatures.
 
 mod deb;
@@ -27,7 +27,7 @@ pub(crate) struct Args {
     check: bool,
 }
 
-/// The shells with completions, and where each looks below `share`.
+/// The shells that get completion scripts, each with the script's path below `share`.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "bash-completion/completions/chronik"),
     ("fish", "fish/vendor_completions.d/chronik.fish"),
@@ -36,16 +36,16 @@ const COMPLETIONS: [(&str, &str); 3] = [
 
 const NOTICES: &str = "THIRD-PARTY-NOTICES";
 
-/// What all packages are made from.
+/// The inputs of all packages.
 struct Release {
-    /// Stripped before anything is packaged.
+    /// The binary, which is stripped before anything is packaged.
     binary: PathBuf,
-    /// Empty for a static binary.
+    /// The shared libraries that the binary needs. Empty for a static binary.
     libraries: Vec<PathBuf>,
     /// The text of the file [`NOTICES`].
     notices: String,
     version: String,
-    /// The name that Debian and OCI use.
+    /// The architecture name that Debian and OCI use.
     arch: &'static str,
     /// The commit's time, in seconds since 1970.
     time: String,
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &Args) -> Result<(), String> {
     }
 }
 
-/// The stage of `verify --full`.
+/// The `dist` stage of `verify --full`.
 pub(crate) fn run_stage(log: &Path, deadline: Duration) -> Result<(), String> {
     run_logged(&mut build(), log, deadline)?;
     package(None)?;
@@ -74,7 +74,8 @@ pub(crate) fn run_stage(log: &Path, deadline: Duration) -> Result<(), String> {
     run_logged(&mut check(&flags), log, deadline)
 }
 
-/// The flag reaches only the last crate, so all others are shared with `cargo build --release`.
+/// Returns the command that builds the static binary. `crt-static` applies only to the final crate, so all other crates
+/// are shared with `cargo build --release`.
 fn build() -> Command {
     let mut build = cargo(["rustc", "--locked", "--release", "-p", "chronik"]);
     build.args(["--bin", "chronik", "--", "-C", "target-feature=+crt-static"]);
@@ -147,7 +148,7 @@ impl Release {
         let time = std::env::var("SOURCE_DATE_EPOCH")
             .or_else(|_| output(command("git").args(["log", "-1", "--format=%ct"])))
             .map_err(|why| format!("outside a git checkout, set SOURCE_DATE_EPOCH: {why}"))?;
-        // ldd fails for some kinds of static binary.
+        // The exit status is ignored, because ldd fails for some kinds of static binary.
         let linked = command("ldd").arg(&binary).output();
         let linked = linked.map_err(|error| format!("cannot start ldd: {error}"))?;
         let linked = String::from_utf8_lossy(&linked.stdout);
@@ -170,7 +171,7 @@ impl Release {
         })
     }
 
-    /// Lays the binary and its documentation out as below `/usr`.
+    /// Installs the binary and its documentation in `prefix`, with the layout of `/usr`.
     fn install(&self, prefix: &Path) -> Result<(), String> {
         copy(&self.binary, &prefix.join("bin/chronik"))?;
         let share = prefix.join("share");
@@ -195,7 +196,7 @@ impl Release {
         Ok(())
     }
 
-    /// GNU tar on the files below `dir`. The caller adds the operation and the names.
+    /// Returns a GNU tar command for the files below `dir`. The caller adds the operation and the file names.
     fn tar(&self, owner: u32, dir: &Path, archive: &Path) -> Command {
         let mut tar = command("tar");
         tar.args(["--format=gnu", "--sort=name", "--numeric-owner"]);
@@ -229,7 +230,7 @@ fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<(), String> {
     std::fs::write(path, content).map_err(failed("write", path))
 }
 
-/// Keeps only the permission to execute, so that the checkout's umask does not reach a package.
+/// Copies a file and preserves only its execute permission, so that the checkout's umask does not affect a package.
 fn copy(from: &Path, to: &Path) -> Result<(), String> {
     let metadata = from.metadata().map_err(failed("read", from))?;
     let is_program = metadata.permissions().mode() & 0o100 != 0;

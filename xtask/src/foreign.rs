@@ -1,8 +1,8 @@
-//! Clients in other languages than Rust, Python and Java, for the client suites.
+//! Sets up the clients in languages other than Rust, Python and Java, for the client suites.
 //!
-//! Each is a program in `tests/clients/` that its suite steers; what it needs comes from its
-//! language's registry, as its lock file pins it, and goes below `target/clients/`. A copy of the
-//! pins, written last, says that a folder is whole.
+//! Each client is a program in `tests/clients/` that its suite controls. Its dependencies come from its language's
+//! registry, in the versions that its lock file pins, and are installed below `target/clients/`. A copy of the lock
+//! file is written last, and marks the installation as complete.
 
 use crate::process::{command, create_dir, installed, root, run_logged, target};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const STEP_MAX: Duration = Duration::from_secs(600);
 
-/// Whether all of them are set up; those of the long tests count only `with_long`.
+/// Whether all these clients are set up. The clients of the long tests are required only if `with_long` is set.
 pub(crate) fn ready(with_long: bool) -> bool {
     let stamps = [
         "kafkajs/installed.json",
@@ -35,12 +35,12 @@ pub(crate) fn franz() -> Option<PathBuf> {
     Some(places("go").1.join("franz")).filter(|program| program.is_file())
 }
 
-/// kafkajs and its codecs.
+/// Installs kafkajs and its codecs.
 pub(crate) fn kafkajs(log: &Path) -> Result<(), String> {
     node_modules("kafkajs", log)
 }
 
-/// The schema registry's clients in JavaScript and Go, which only long tests use.
+/// Installs the schema registry clients for JavaScript and Go, which only the long tests use.
 pub(crate) fn serializers(log: &Path) -> Result<(), String> {
     let javascript = node_modules("schemaregistry", log);
     let go = go_programs(&["./franzregistry"], log);
@@ -58,7 +58,7 @@ fn node_modules(client: &str, log: &Path) -> Result<(), String> {
     start_over(&folder)?;
     copy(&sources.join("package.json"), &folder.join("package.json"))?;
     copy(&pins, &folder.join("package-lock.json"))?;
-    // Nothing of a package runs while it is installed: its native code comes as a package of its own.
+    // No install scripts are run. They are not needed, because native code comes in separate packages.
     let mut npm = command("npm");
     npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"])
         .current_dir(&folder);
@@ -66,7 +66,7 @@ fn node_modules(client: &str, log: &Path) -> Result<(), String> {
     copy(&pins, &stamp)
 }
 
-/// The programs in Go; what is built already is its cache's business.
+/// Builds the Go programs. Go's build cache skips those that are up to date.
 pub(crate) fn go(log: &Path) -> Result<(), String> {
     let programs = [
         "./sarama",
@@ -94,7 +94,8 @@ fn go_programs(programs: &[&str], log: &Path) -> Result<(), String> {
     run_logged(&mut go, log, STEP_MAX)
 }
 
-/// The source distribution of kafka-python with its tests, and what they miss in it.
+/// Installs the source distribution of kafka-python with its tests, and adds the files that those tests need but the
+/// distribution lacks.
 pub(crate) fn kafka_python_own(python: &Path, log: &Path) -> Result<(), String> {
     let (sources, folder) = places("kafka_python_own");
     let pins = sources.join("requirements.txt");
@@ -124,7 +125,7 @@ pub(crate) fn kafka_python_own(python: &Path, log: &Path) -> Result<(), String> 
     copy(&sources.join("service.py"), &source.join("test/service.py"))
 }
 
-/// The sources of a client, and the folder of what it needs.
+/// Returns a client's source folder, and the folder in which its dependencies are installed.
 fn places(client: &str) -> (PathBuf, PathBuf) {
     (
         root().join("tests/clients").join(client),
@@ -140,13 +141,13 @@ fn need(program: &str) -> Result<(), String> {
     }
 }
 
-/// An empty folder.
+/// Replaces `folder` with an empty one.
 fn start_over(folder: &Path) -> Result<(), String> {
     let _ = std::fs::remove_dir_all(folder);
     create_dir(folder)
 }
 
-/// Whether both files are there and equal.
+/// Whether both files exist and have the same contents.
 pub(crate) fn same(one: &Path, other: &Path) -> bool {
     matches!((std::fs::read(one), std::fs::read(other)), (Ok(a), Ok(b)) if a == b)
 }

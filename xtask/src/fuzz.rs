@@ -1,7 +1,7 @@
 //! `cargo xtask fuzz`: builds the targets in `fuzz/` with coverage counters and runs libFuzzer.
 //!
-//! Stable Rust has the counters but no sanitizer; the fuzzed crates have no `unsafe`. The corpus and
-//! the failing inputs stay in `target/fuzz`.
+//! Stable Rust supports the coverage counters but no sanitizer, which is acceptable because the fuzzed crates contain
+//! no `unsafe`. The corpus and the failing inputs stay in `target/fuzz`.
 
 use crate::process::{cargo, command, create_dir, root, run_logged, run_shown_to_end, target};
 use clap::builder::PossibleValuesParser;
@@ -22,7 +22,7 @@ const TARGETS: [&str; 10] = [
     "registry",
 ];
 
-/// The targets that start from inputs in the repository, each with the folder of those.
+/// The targets that have seed inputs in the repository, each with the folder of its seeds.
 const SEEDS: [(&str, &str); 3] = [
     ("certificates", "crates/chronik-tls/tests/data"),
     (
@@ -51,7 +51,7 @@ pub(crate) struct Args {
     seconds: u32,
 }
 
-/// The stage of `verify --full`: the targets compile, and each runs for a few seconds.
+/// The `fuzz` stage of `verify --full`: compiles the targets, and runs each for a few seconds.
 pub(crate) fn run_stage(log: &Path, deadline: Duration) -> Result<(), String> {
     let args = Args {
         target: None,
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &Args) -> Result<(), String> {
 
 fn fuzz(args: &Args, run: impl Fn(&mut Command) -> Result<(), String>) -> Result<(), String> {
     let (folder, host) = (target().join("fuzz"), host()?);
-    // With an explicit target, build scripts are compiled without the flags.
+    // With an explicit `--target`, cargo compiles the build scripts without `RUSTFLAGS`.
     let mut build = cargo(["build", "--locked", "--manifest-path=fuzz/Cargo.toml"]);
     build.args(["--target", &host, "--target-dir"]).arg(&folder);
     build.args(args.target.iter().map(|only| format!("--bin={only}")));
@@ -89,7 +89,7 @@ fn fuzz(args: &Args, run: impl Fn(&mut Command) -> Result<(), String>) -> Result
             ])
             .arg(corpus);
         if let Some((_, seeds)) = SEEDS.into_iter().find(|(target, _)| *target == name) {
-            // libFuzzer writes only to the first folder.
+            // libFuzzer writes only to the first folder, so the seeds stay unchanged.
             fuzzer.arg(root().join(seeds));
         }
         println!("fuzzing {name} for {} s", args.seconds);

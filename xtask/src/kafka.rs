@@ -1,9 +1,8 @@
-//! `cargo xtask kafka`: a real Kafka, the reference for what documents leave open.
+//! `cargo xtask kafka`: runs a real Kafka, which is the reference for behaviour that the documentation leaves open.
 //!
-//! A client test runs against it first: a test that Kafka fails is wrong. Nodes are combined
-//! brokers and controllers; node i listens on `port + 2 (i - 1)`, its controller on the port after,
-//! on this machine's loopback unless hosts are named.
-//! `DIR/nI` holds a node's properties, data, log and pid.
+//! A client test is run against Kafka first, and is wrong if Kafka fails it. Each node is both broker and controller.
+//! Node i listens on `port + 2 (i - 1)`, and its controller on the next port, on this machine's loopback address unless
+//! hosts are given. `DIR/nI` holds a node's properties, data, log and pid.
 
 use crate::process::{self, command, create_dir, open_log, signal, target};
 use crate::setup;
@@ -20,9 +19,9 @@ const STOP_MAX: Duration = Duration::from_secs(60);
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Kafka {
-    /// Format DIR if it is new, start its nodes, return when clients see them
+    /// Format DIR if it is new, start its nodes, and wait until clients can see them
     Start(Plan),
-    /// Format DIR if it is new, and print the words that start each node, a line of JSON for each
+    /// Format DIR if it is new, and print each node's start command as a line of JSON
     Commands(Plan),
     /// Stop the nodes of DIR
     Stop {
@@ -70,7 +69,7 @@ pub(crate) fn run(what: Kafka) -> Result<(), String> {
     }
 }
 
-/// A command that outlives the task runner and its terminal's interrupt.
+/// Returns a command whose process outlives the task runner and is not stopped by Ctrl-C in its terminal.
 fn detached(program: &'static str) -> Command {
     let mut command = Command::new(program);
     command.process_group(0);
@@ -81,7 +80,7 @@ fn absolute(dir: &Path) -> Result<PathBuf, String> {
     std::path::absolute(dir).map_err(|e| format!("{}: {e}", dir.display()))
 }
 
-/// A Kafka that runs for one suite and dies with it.
+/// A Kafka cluster that runs for one suite, and is stopped on drop.
 pub(crate) struct Running {
     plan: Plan,
     children: Vec<(u16, Child)>,
@@ -89,12 +88,13 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// For client suites: empty directories, small heaps, further server properties.
+    /// Starts Kafka for a client suite, with empty directories, small heaps, and the additional server properties in
+    /// `set`.
     pub(crate) fn start_for_clients(nodes: u16, set: Vec<String>) -> Result<Self, String> {
         Self::start_with_listeners(nodes, None, set)
     }
 
-    /// As [`Self::start_for_clients`], with more client listeners beside the plaintext one.
+    /// Like [`Self::start_for_clients`], with more client listeners beside the plaintext one.
     pub(crate) fn start_with_listeners(
         nodes: u16,
         more_listeners: Option<String>,
@@ -123,7 +123,7 @@ impl Running {
         self.plan.address_of(1)
     }
 
-    /// Where its partitions are.
+    /// The data directory of the first node.
     pub(crate) fn data_dir(&self) -> PathBuf {
         self.plan.data_dir(1)
     }
@@ -138,7 +138,7 @@ impl Drop for Running {
     }
 }
 
-/// Nodes in one folder.
+/// The Kafka nodes that share one folder.
 #[derive(clap::Args)]
 pub(crate) struct Plan {
     #[arg(long, default_value = "target/kafka")]
@@ -147,7 +147,7 @@ pub(crate) struct Plan {
     port: u16,
     #[arg(long, default_value_t = 1)]
     nodes: u16,
-    /// Where each node listens, separated by commas; 127.0.0.1 for those without
+    /// The hosts of the nodes, separated by commas; nodes without one use 127.0.0.1
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     hosts: Vec<String>,
     /// A server property; may be given several times
@@ -155,7 +155,7 @@ pub(crate) struct Plan {
     set: Vec<String>,
     #[arg(long, default_value = "512m")]
     heap: String,
-    /// Whether the first node's id is 0 instead of 1: some clients' own tests ask for node 0.
+    /// Whether the first node's id is 0 instead of 1, because the own tests of some clients expect a node 0.
     #[arg(skip)]
     ids_from_zero: bool,
     #[arg(skip)]
@@ -181,7 +181,7 @@ impl Plan {
         host.map_or("127.0.0.1", String::as_str)
     }
 
-    /// Where clients find a node.
+    /// The client address of a node.
     fn address_of(&self, node: u16) -> String {
         format!("{}:{}", self.host_of(node), self.port_of(node))
     }
@@ -214,7 +214,7 @@ impl Plan {
         Ok(broker)
     }
 
-    /// Formats what is new, starts every node, waits until a client sees them all.
+    /// Formats the nodes if they are new, starts them, and waits until a client sees them all.
     fn start(&self, new: fn(&'static str) -> Command) -> Result<Vec<(u16, Child)>, String> {
         self.format_if_new()?;
         let mut children = Vec::new();
@@ -310,7 +310,7 @@ impl Plan {
     }
 }
 
-/// The flags of the virtual machine that Kafka's own start script gives, but for the heap.
+/// The JVM flags that Kafka's own start script passes, except for the heap size.
 const JAVA_FLAGS: [&str; 3] = [
     "-XX:+UseG1GC",
     "-XX:MaxGCPauseMillis=20",
@@ -326,20 +326,20 @@ fn words(command: &Command) -> Vec<String> {
         .collect()
 }
 
-/// Whether there is a Kafka to start, and a virtual machine for it.
+/// Whether Kafka's jars and a JVM are installed.
 pub(crate) fn is_there() -> bool {
     setup::kafka_libs().is_some() && process::installed("java")
 }
 
-/// This program, for others that prepare Kafka's nodes with `kafka commands`.
+/// Returns the path of this task runner, for programs that prepare Kafka's nodes with `kafka commands`.
 pub(crate) fn task_runner() -> Result<PathBuf, String> {
-    // Not `current_exe`: a build of all targets replaces the running program's file.
+    // `current_exe` is not used, because a build of all targets replaces the running program's file.
     let path = crate::process::built("debug", "xtask");
     path.canonicalize()
         .map_err(|e| format!("{}: {e}", path.display()))
 }
 
-/// Java on Kafka's class path.
+/// Returns a `java` command with Kafka's class path.
 fn java(new: fn(&'static str) -> Command) -> Result<Command, String> {
     let libs = setup::kafka_libs().ok_or("Kafka's jars are missing: `cargo xtask setup`")?;
     let mut java = new("java");
@@ -349,7 +349,7 @@ fn java(new: fn(&'static str) -> Command) -> Result<Command, String> {
     Ok(java)
 }
 
-/// Stops the nodes whose pid files lie in the folder, if the pid still is that node.
+/// Stops the nodes whose pid files are in the folder, if the pid still belongs to that node.
 fn stop(dir: &Path) -> Result<(), String> {
     let entries = std::fs::read_dir(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
     let mut stopping = Vec::new();
@@ -381,8 +381,8 @@ fn is_node(pid: u32, node: &Path) -> bool {
     String::from_utf8_lossy(&line).contains(&*properties.to_string_lossy())
 }
 
-/// 16 random bytes in Kafka's form: base64url without padding, never with a dash in front,
-/// which a command line would take for an option.
+/// Returns a random 16-byte id in Kafka's format: base64url without padding. The id never starts with a dash, because a
+/// command line would parse it as an option.
 fn kafka_id() -> Result<String, String> {
     let mut random = std::fs::File::open("/dev/urandom").map_err(|e| e.to_string())?;
     loop {
@@ -397,7 +397,7 @@ fn kafka_id() -> Result<String, String> {
 
 fn base64_url(bytes: [u8; 16]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    // 128 bits are 21 digits of six bits and one of two, which stand at its upper end.
+    // 128 bits yield 21 digits of six bits each, and a last digit whose upper two bits hold the rest.
     let number = u128::from_be_bytes(bytes);
     let digit = |place: u32| match place {
         21 => (number & 0b11) << 4,
@@ -408,7 +408,7 @@ fn base64_url(bytes: [u8; 16]) -> String {
         .collect()
 }
 
-/// Until a Metadata request names that many brokers.
+/// Waits until a Metadata response lists at least this many brokers.
 fn wait_brokers(address: &str, brokers: u16) -> Result<(), String> {
     let end = Instant::now() + READY_MAX;
     while Instant::now() < end {
@@ -423,11 +423,11 @@ fn wait_brokers(address: &str, brokers: u16) -> Result<(), String> {
     ))
 }
 
-/// How many brokers a Metadata v1 answer names.
+/// Returns the number of brokers in a Metadata v1 response.
 fn brokers_known(address: &str) -> std::io::Result<u32> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(2)))?;
-    // Length, api key 3, version 1, correlation 1, no client id, no topics.
+    // The bytes are: length, API key 3, version 1, correlation id 1, no client id, no topics.
     stream.write_all(&[0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0])?;
     let mut answer = [0_u8; 12];
     stream.read_exact(&mut answer)?;

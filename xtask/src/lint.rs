@@ -11,7 +11,7 @@ use std::process::Command;
 
 const UNLINTED: &str = include_str!("../unlinted.txt");
 
-/// The files of the checkout with this extension that are to be checked.
+/// Returns the files of the checkout with this extension that must be linted.
 pub(crate) fn files(extension: &str) -> Vec<String> {
     let mut paths = tidy::paths();
     paths.retain(|path| path.ends_with(extension) && UNLINTED.lines().all(|old| old != path));
@@ -24,7 +24,7 @@ pub(crate) fn ruff(program: &Path, files: &[String]) -> Command {
     ruff
 }
 
-/// Type-checks the source of the wheel. `python` has pytest.
+/// Type-checks the source of the wheel. `python` must be an interpreter with pytest installed.
 pub(crate) fn mypy(program: &Path, python: &Path) -> Command {
     let mut mypy = command(program);
     mypy.args([
@@ -37,7 +37,7 @@ pub(crate) fn mypy(program: &Path, python: &Path) -> Command {
     mypy
 }
 
-/// `go vet` checks whole packages, so its findings in older files are dropped here.
+/// Runs `go vet`. It checks whole packages, so its findings in unlinted files are filtered out here.
 pub(crate) fn go_vet(files: &[String], log: &Path) -> Result<(), String> {
     let packages: BTreeSet<_> = files
         .iter()
@@ -62,7 +62,7 @@ pub(crate) fn go_vet(files: &[String], log: &Path) -> Result<(), String> {
     }
 }
 
-/// The lines of a package's report that are neither headings nor about an older file.
+/// Returns the lines of a package's report, without headings and without findings in unlinted files.
 fn in_new_files(package: &Path, report: &str) -> String {
     let is_old = |line: &str| {
         let file = line.split(':').next().unwrap_or_default();

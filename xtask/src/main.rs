@@ -1,7 +1,7 @@
 //! Chronik's task runner: `cargo xtask --help`.
 //!
-//! `verify` judges and writes only below `target/`; `fix` edits. There is no second runner:
-//! scripts are a few lines that call this one.
+//! `verify` only checks, and writes only below `target/`, whereas `fix` edits the sources. This is the only task
+//! runner: scripts are a few lines that call it.
 
 mod accept;
 mod chaos;
@@ -43,15 +43,15 @@ enum Task {
     },
     /// Test the core and each main feature, in a few minutes and without other tools
     Test,
-    /// Check everything that has to hold before a change lands
+    /// Run all checks that must pass before a change is merged
     Verify(verify::Args),
     /// Format, apply clippy's suggestions, regenerate the protocol code
     Fix,
-    /// Check the house rules that a machine can check
+    /// Check the project rules that can be checked automatically
     Tidy,
     /// Write the generated protocol code
     Codegen {
-        /// Only compare it with what is committed
+        /// Only compare the generated code with the committed code
         #[arg(long)]
         check: bool,
     },
@@ -60,21 +60,21 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Run the client suites: against the built binary, or the broker that is named
+    /// Run the client suites against the built binary, or against another broker
     Clients {
-        /// Against a real Kafka, started for the run
+        /// Run against a real Kafka that is started for the run
         #[arg(long, conflicts_with = "bootstrap")]
         against_kafka: bool,
-        /// Against a broker that is already running
+        /// Run against a broker that is already running
         #[arg(long, value_name = "HOST:PORT")]
         bootstrap: Option<String>,
-        /// Against three nodes, through one of them
+        /// Run against three nodes, bootstrapping through one of them
         #[arg(long, conflicts_with = "bootstrap")]
         cluster: bool,
         /// Run the tests whose name begins with this; may be given several times
         #[arg(long, value_name = "NAME")]
         only: Vec<String>,
-        /// Write what Kafka's tools say into the transcripts, instead of comparing it
+        /// Record the output of Kafka's tools in the transcripts, instead of comparing it
         #[arg(long, requires = "only")]
         record: bool,
     },
@@ -89,11 +89,11 @@ enum Task {
     Fuzz(fuzz::Args),
     /// Measure the release binary against its targets, and write target/accept/NAME.md
     Accept(Passed),
-    /// Short for `accept compare`: throughput, CPU and latency beside a real Kafka
+    /// Short for `accept compare`: compare throughput, CPU and latency with a real Kafka
     Compare(Passed),
     /// Build the tarball, the Debian package and the container image in target/dist
     Dist(dist::Args),
-    /// Run a real Kafka, the reference for what documents leave open
+    /// Run a real Kafka, the reference for behaviour that the documentation leaves open
     Kafka {
         #[command(subcommand)]
         what: kafka::Kafka,
@@ -130,7 +130,7 @@ fn main() -> ExitCode {
         Task::Accept(mut args) => match args.words.first() {
             Some(name) if !name.starts_with('-') => accept::run_shown(&args.words.remove(0), &args),
             None => accept::run_shown("node", &args),
-            // The program's usage says that the run's name comes first.
+            // The run's name must come first, which the program's help text explains.
             Some(_) => accept::run_shown("--help", &args),
         },
         Task::Compare(args) => accept::run_shown("compare", &args),
@@ -146,7 +146,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Passes arguments and exit code through: 0 clean, 1 a violation, 2 usage.
+/// Runs the simulator with these arguments, and returns its exit code: 0 for success, 1 for a violation, 2 for a usage
+/// error.
 fn sim(args: &[String]) -> ExitCode {
     let mut command = process::on_simulator(cargo(["run", "--quiet"]));
     match command.arg("--").args(args).status() {

@@ -1,7 +1,8 @@
-//! Other platforms, from Linux on amd64: arm64 runs under qemu-user, and macOS is type-checked.
+//! Checks other platforms from Linux on amd64: the arm64 binary runs under qemu-user, and the macOS build is
+//! type-checked.
 //!
-//! The toolchain is conda-forge's, which has both standard libraries. Its version is the workspace's `rust-version`, so
-//! these builds check that too.
+//! The toolchain comes from conda-forge, which has the standard library for both platforms. Its version is the
+//! workspace's `rust-version`, so these builds also check the minimum supported Rust version.
 
 use crate::process::{
     built, command, create_dir, installed, on_tested, output, run_logged, target,
@@ -28,7 +29,8 @@ fn folder() -> PathBuf {
     target().join("platforms")
 }
 
-/// A cargo command on the binary for another platform. Installs the toolchain first if it is missing.
+/// Returns a cargo command that builds or checks the binary for another platform. Installs the toolchain first if it is
+/// missing.
 fn cross(
     subcommand: &str,
     platform: &str,
@@ -90,7 +92,8 @@ pub(crate) fn check_macos(log: &Path, deadline: Duration) -> Result<(), String> 
     ]))?;
     let metadata: serde_json::Value =
         serde_json::from_str(&metadata).map_err(|error| error.to_string())?;
-    // Cargo skips the build script of a native library that its configuration describes, so no SDK is needed.
+    // Cargo skips the build script of a native library that is overridden in its configuration, so no macOS SDK is
+    // needed.
     let packages = metadata["packages"].as_array().into_iter().flatten();
     for library in packages.filter_map(|package| package["links"].as_str()) {
         check.arg(format!(
@@ -123,7 +126,8 @@ pub(crate) fn test_arm64(log: &Path, deadline: Duration) -> Result<(), String> {
     std::fs::write(&emulated, script)
         .and_then(|()| std::fs::set_permissions(&emulated, PermissionsExt::from_mode(0o755)))
         .map_err(|error| format!("cannot write {}: {error}", emulated.display()))?;
-    // The tests have the binary's path compiled in. In their own mount namespace, it leads to the script.
+    // The path of the binary is compiled into the tests. They run in their own mount namespace, in which the emulation
+    // script is mounted over that path.
     let (shell, native) = (
         r#"mount --bind "$0" "$1" && shift && exec "$@""#,
         built("debug", "chronik"),

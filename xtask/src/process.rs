@@ -1,6 +1,6 @@
-//! Child processes: logged, bounded by a deadline, and gone when the task runner is gone.
+//! Runs child processes with a log and a deadline. They are killed when the task runner exits.
 //!
-//! Absent: no shell. Standard input is always closed, so that nothing waits for a person.
+//! Absent: a shell. Standard input is always closed, so that no child waits for user input.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions};
@@ -21,13 +21,15 @@ pub(crate) fn target() -> PathBuf {
     root().join("target")
 }
 
-/// Where cargo puts a binary of a profile; the one called dev has the folder `debug`.
+/// Returns the path of a binary that cargo has built. `profile` is the folder name, which is `debug` for the `dev`
+/// profile.
 pub(crate) fn built(profile: &str, name: &str) -> PathBuf {
     let folder = std::env::var_os("CARGO_TARGET_DIR").map_or_else(target, PathBuf::from);
     root().join(folder).join(profile).join(name)
 }
 
-/// Fails if cargo has started the task runner of another checkout, which would check that one's files.
+/// Fails if cargo has started a task runner that was built in another checkout, because it would check that checkout's
+/// files.
 pub(crate) fn check_own_checkout() -> Result<(), String> {
     let is_run_by_cargo = std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == "xtask");
     match std::env::var_os("CARGO_MANIFEST_DIR") {
@@ -40,12 +42,13 @@ pub(crate) fn check_own_checkout() -> Result<(), String> {
     }
 }
 
-/// Whether a missing tool is a failure instead of a skipped suite. It changes no build.
+/// Whether this is a CI run, in which a missing tool is a failure instead of a skipped suite. This does not affect any
+/// build.
 pub(crate) fn in_ci() -> bool {
     std::env::var_os("CI").is_some_and(|value| value == "true")
 }
 
-/// A command in the repository's folder that the kernel kills when the task runner dies.
+/// Returns a command that runs in the repository's folder, and that the kernel kills when the task runner dies.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     static SETPRIV: OnceLock<bool> = OnceLock::new();
     let usable = *SETPRIV.get_or_init(|| {
@@ -64,14 +67,14 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// The cargo that runs us.
+/// Returns a command for the same cargo that started the task runner.
 pub(crate) fn cargo<const N: usize>(args: [&str; N]) -> Command {
     let mut command = command(cargo_program());
     set_cargo_variables(command.args(args));
     command
 }
 
-/// As [`cargo`], at the lowest priority: it takes only the CPU time that other stages leave.
+/// Like [`cargo`], but at the lowest priority, so that it uses only the CPU time that other stages leave.
 pub(crate) fn cargo_in_background<const N: usize>(args: [&str; N]) -> Command {
     let mut command = command("nice");
     command.args(["-n", "19"]).arg(cargo_program()).args(args);
@@ -80,8 +83,9 @@ pub(crate) fn cargo_in_background<const N: usize>(args: [&str; N]) -> Command {
 }
 
 fn set_cargo_variables(command: &mut Command) {
-    // `cargo run` has set these for the task runner. ring's build script watches them, so ring and all
-    // crates above it would compile again after every change between `cargo` and `cargo xtask`.
+    // `cargo run` has set these variables for the task runner, and ring's build script watches them. If they were
+    // inherited, ring and all crates that depend on it would be recompiled after every switch between `cargo` and
+    // `cargo xtask`.
     let is_inherited = |name: &str| name.starts_with("CARGO_PKG_") || name == "CARGO_MANIFEST_DIR";
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(is_inherited) {
@@ -110,7 +114,7 @@ pub(crate) fn installed(program: &str) -> bool {
     std::env::split_paths(&paths).any(|folder| folder.join(program).is_file())
 }
 
-/// Opens a log for more lines, and its folder.
+/// Opens a log for appending, and creates its folder if needed.
 pub(crate) fn open_log(log: &Path) -> Result<File, String> {
     if let Some(folder) = log.parent() {
         create_dir(folder)?;
@@ -126,7 +130,7 @@ pub(crate) fn create_dir(folder: &Path) -> Result<(), String> {
     std::fs::create_dir_all(folder).map_err(|e| format!("cannot create {}: {e}", folder.display()))
 }
 
-/// Runs a command to its end with both outputs in the log.
+/// Runs a command to completion, with its standard output and standard error in the log.
 pub(crate) fn run_logged(
     command: &mut Command,
     log: &Path,
@@ -149,7 +153,7 @@ pub(crate) fn run_logged(
     }
 }
 
-/// Runs a command to its end with its outputs shown, however long it takes.
+/// Runs a command to completion without a deadline, with its output on the terminal.
 pub(crate) fn run_shown_to_end(command: &mut Command) -> Result<(), String> {
     let shown = show(command);
     let status = command.status();
@@ -159,7 +163,8 @@ pub(crate) fn run_shown_to_end(command: &mut Command) -> Result<(), String> {
     }
 }
 
-/// Arguments that a task passes on to the program that it builds, which checks them and has the `--help`.
+/// Arguments that a task passes through to the program that it builds. That program validates them and provides
+/// `--help`.
 #[derive(clap::Args)]
 #[command(disable_help_flag = true)]
 pub(crate) struct Passed {
@@ -179,14 +184,14 @@ impl Passed {
         words.find(|word| *word == flag).and_then(|_| words.next())
     }
 
-    /// Runs the program in the caller's directory, where relative paths among the arguments begin.
+    /// Runs the program in the caller's working directory, so that relative paths in the arguments resolve from there.
     pub(crate) fn run(&self, program: &mut Command) -> Result<(), String> {
         let here = std::env::current_dir().map_err(|e| e.to_string())?;
         run_shown_to_end(program.args(&self.words).current_dir(here))
     }
 }
 
-/// Waits for a child; past the deadline it is killed with all its descendants.
+/// Waits for a child. At the deadline, kills it and all its descendants and returns `None`.
 pub(crate) fn wait(child: &mut Child, deadline: Duration) -> Option<ExitStatus> {
     let end = Instant::now() + deadline;
     loop {
@@ -202,7 +207,7 @@ pub(crate) fn wait(child: &mut Child, deadline: Duration) -> Option<ExitStatus> 
     }
 }
 
-/// Asks a child to stop, and kills it when it does not within the deadline.
+/// Sends SIGTERM to a child, and kills it if it has not exited by the deadline.
 pub(crate) fn stop(child: &mut Child, deadline: Duration) -> Option<ExitStatus> {
     signal("TERM", child.id());
     wait(child, deadline)
@@ -215,7 +220,7 @@ pub(crate) fn signal(name: &str, pid: u32) {
     let _ = succeeds(&mut kill);
 }
 
-/// Kills a process and what it started, by what the kernel says are its descendants.
+/// Kills a process and all its descendants, as listed in `/proc`.
 fn kill_tree(pid: u32) {
     let mut doomed = vec![pid];
     let mut next = 0;
@@ -233,7 +238,8 @@ fn kill_tree(pid: u32) {
     for pid in &doomed {
         signal("KILL", *pid);
     }
-    // A killed process ends only once it is scheduled again; a zombie has no command line.
+    // A killed process exits only when it is next scheduled, so this waits for the exits. A zombie counts as exited,
+    // because it has no command line.
     let is_running =
         |pid| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty());
     let end = Instant::now() + Duration::from_secs(10);
@@ -242,7 +248,7 @@ fn kill_tree(pid: u32) {
     }
 }
 
-/// (process, parent) of every process.
+/// Returns the (pid, parent pid) of every process.
 fn parents() -> Vec<(u32, u32)> {
     let Ok(entries) = std::fs::read_dir("/proc") else {
         return Vec::new();
@@ -253,14 +259,14 @@ fn parents() -> Vec<(u32, u32)> {
         .filter_map(pid_of)
         .filter_map(|pid| {
             let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-            // The command's name may hold spaces and brackets; the parent is the second field after it.
+            // The command name may contain spaces and parentheses. The parent pid is the second field after it.
             let parent = stat.rsplit_once(')')?.1.split_whitespace().nth(1)?;
             Some((pid, parent.parse().ok()?))
         })
         .collect()
 }
 
-/// Runs a command to its end, and returns its standard output.
+/// Runs a command to completion, and returns its standard output.
 pub(crate) fn output(command: &mut Command) -> Result<String, String> {
     let shown = show(command);
     let output = command.output();
@@ -274,7 +280,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String, String> {
     }
 }
 
-/// The command as a person would type it, without the wrapper.
+/// Formats the command as a user would type it, without the `setpriv` wrapper.
 pub(crate) fn show(command: &Command) -> String {
     let mut words = vec![command.get_program().to_string_lossy().into_owned()];
     words.extend(command.get_args().map(|a| a.to_string_lossy().into_owned()));
@@ -295,12 +301,12 @@ pub(crate) fn tail(log: &Path, lines: usize) -> String {
     all[all.len().saturating_sub(lines)..].join("\n")
 }
 
-/// Every package but the simulator, which is empty without its feature.
-/// One selection for all commands: another would unify other features, and compile everything again.
+/// Selects every package except the simulator, which is empty without its feature. All commands use this selection,
+/// because a different one would unify different features and recompile everything.
 pub(crate) const PACKAGES: [&str; 3] = ["--workspace", "--exclude", "chronik-sim"];
 
-/// Has clippy compile our crates in place of rustc. A pass of its own would type-check all of them again.
-/// Not for a measured binary: clippy turns the optimisation of MIR off.
+/// Makes cargo compile the workspace's crates with clippy instead of rustc, because a separate clippy pass would
+/// type-check them all again. Do not use this for a binary that is measured: clippy turns off MIR optimisation.
 pub(crate) fn with_clippy(mut cargo: Command) -> Command {
     cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
     cargo
@@ -318,7 +324,7 @@ pub(crate) fn build_tested() -> Command {
     on_tested(["build", "--all-targets"])
 }
 
-/// Makes a cargo command one on the simulator. Clippy leaves out the crates that [`build_tested`] checks.
+/// Makes a cargo command apply to the simulator. Clippy skips the crates that [`build_tested`] already checks.
 pub(crate) fn on_simulator(cargo: Command) -> Command {
     let mut command = with_clippy(cargo);
     command.env("CLIPPY_ARGS", "--no-deps");

@@ -1,8 +1,8 @@
-//! The program in `tests/clients/rdkafka`: librdkafka's client suite and loads.
+//! Builds and runs the program in `tests/clients/rdkafka`, which has the librdkafka client suite and load generators.
 //!
-//! It is a workspace of its own, because librdkafka is C and takes a compiler, `make` and a minute;
-//! so each of its checks is asked for here by name. Everything goes below `target/clients/rdkafka`.
-//! Checks use a build without optimisation. Measurements need one with it: a load must not be the limit.
+//! The program is a separate workspace, because librdkafka is written in C and needs a compiler, `make` and a minute to
+//! build. So each check on it must be run explicitly here. All output goes below `target/clients/rdkafka`. Checks use
+//! an unoptimised build. Measurements need an optimised one, so that the load generator is not the bottleneck.
 
 use crate::process::{cargo, command, installed, run_logged, target, with_clippy};
 use std::path::{Path, PathBuf};
@@ -14,32 +14,33 @@ pub(crate) const MANIFEST: &str = "tests/clients/rdkafka/Cargo.toml";
 const BUILD_MAX: Duration = Duration::from_secs(900);
 const SUITE_MAX: Duration = Duration::from_secs(300);
 
-/// The first program that is missing to build it.
+/// Returns the first missing tool that the build needs.
 pub(crate) fn missing() -> Option<&'static str> {
     let needed = ["cc", "c++", "make"];
     needed.into_iter().find(|program| !installed(program))
 }
 
-/// One of cargo's subcommands on it, without optimisation.
+/// Returns a cargo subcommand for the program, without optimisation.
 fn cargo_on(subcommand: &str) -> Command {
     let mut cargo = cargo([subcommand, "--locked"]);
     cargo
         .args(["--manifest-path", MANIFEST, "--target-dir"])
         .arg(folder())
-        // librdkafka always builds with debug information, and builds a C++ library that is not used.
+        // The flags shorten the build: librdkafka otherwise builds with debug information, and it also builds an unused
+        // C++ library.
         .envs([("CFLAGS", "-g0 -O0"), ("CXXFLAGS", "-g0 -O0")]);
     cargo
 }
 
-/// One of cargo's subcommands on it, without building the C libraries: enough for clippy, and for
-/// the unit tests, which call none of them.
+/// Returns a cargo subcommand for the program that does not build the C libraries. That is enough for clippy, and for
+/// the unit tests, which call no C code.
 pub(crate) fn cargo_without_c(subcommand: &str) -> Result<Command, String> {
     let host = command("rustc").args(["--print", "host-tuple"]).output();
     let host = host.map_err(|error| format!("cannot start rustc: {error}"))?;
     let host = String::from_utf8_lossy(&host.stdout).trim().to_owned();
     let mut cargo = with_clippy(cargo([subcommand, "--locked", "--manifest-path", MANIFEST]));
     cargo.arg("--target-dir").arg(folder().join("without-c"));
-    // Cargo does not run the build script of a native library that its configuration describes.
+    // Cargo skips the build script of a native library that is overridden in its configuration.
     for library in ["rdkafka", "z", "zstd"] {
         cargo.arg(format!(
             "--config=target.{host}.{library}.rustc-link-lib=[]"
@@ -48,14 +49,14 @@ pub(crate) fn cargo_without_c(subcommand: &str) -> Result<Command, String> {
     Ok(cargo)
 }
 
-/// Builds it for measurements, and returns its path.
+/// Builds the program with optimisation for measurements, and returns its path.
 pub(crate) fn build(log: &Path) -> Result<PathBuf, String> {
     let mut build = cargo_on("build");
     build.arg("--release").env("CFLAGS", "-g0");
     run_build(&mut build, "release", log)
 }
 
-/// Builds it for the client suite, and returns its path.
+/// Builds the program for the client suite, and returns its path.
 fn build_suite(log: &Path) -> Result<PathBuf, String> {
     run_build(&mut cargo_on("build"), "debug", log)
 }
@@ -68,17 +69,17 @@ fn run_build(build: &mut Command, profile: &str, log: &Path) -> Result<PathBuf, 
     Ok(folder().join(profile).join("rdkafka-clients"))
 }
 
-/// Whether the suite has a test whose name begins with one of these; none means all.
+/// Whether the prefixes in `only` select any test of this suite. An empty list selects all tests.
 pub(crate) fn chosen(only: &[String]) -> bool {
     only.is_empty() || only.iter().any(|name| ours(name))
 }
 
-/// Whether a prefix can only mean tests of this suite.
+/// Whether a prefix can match only tests of this suite.
 pub(crate) fn ours(name: &str) -> bool {
     name.starts_with("rdkafka")
 }
 
-/// Runs the tests whose name begins with one of these, or all.
+/// Runs the tests whose names begin with a prefix in `only`, or all tests if it is empty.
 pub(crate) fn drive(bootstrap: &str, only: &[String], log: &Path) -> Result<(), String> {
     let mut suite = command(build_suite(log)?);
     suite.args(["roundtrip", "--bootstrap", bootstrap]);

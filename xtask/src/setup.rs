@@ -1,8 +1,8 @@
-//! `cargo xtask setup`: what the build and the client suites need, pinned, below `target/`.
+//! `cargo xtask setup`: installs the pinned dependencies of the build and the client suites below `target/`.
 //!
-//! Runs again at no cost: each part leaves a copy of the file that pinned it and is skipped while
-//! the two agree. System packages are installed only with `--system` or in CI; elsewhere a missing
-//! one is named, and the suite that needs it is skipped by that name.
+//! Running it again is cheap: each part keeps a copy of the file that pins its versions, and is skipped while the copy
+//! matches that file. System packages are installed only with `--system` or in CI. Otherwise a missing package is
+//! reported, and the suite that needs it is skipped with that reason.
 
 use crate::foreign::{self, copy, same};
 use crate::process::{
@@ -19,7 +19,7 @@ pub(crate) const KAFKA_VERSION_VARIABLE: &str = "XTASK_KAFKA_VERSION";
 
 const STEP_MAX: Duration = Duration::from_secs(600);
 
-/// A program, and the Debian packages that bring it.
+/// Required programs, each with the Debian packages that provide it.
 const SYSTEM: &[(&str, &[&str])] = &[
     ("cc", &["gcc", "libc6-dev"]),
     ("c++", &["g++"]),
@@ -42,7 +42,7 @@ const SYSTEM: &[(&str, &[&str])] = &[
     ("faketime", &["faketime"]),
 ];
 
-/// The same for programs that only `verify --full` needs.
+/// Like `SYSTEM`, for the programs that only `verify --full` needs.
 const SYSTEM_FULL: &[(&str, &[&str])] = &[
     ("chromium", &["chromium"]),
     ("nft", &["nftables"]),
@@ -54,7 +54,8 @@ const SYSTEM_FULL: &[(&str, &[&str])] = &[
     ("qemu-aarch64-static", &["qemu-user-static"]),
 ];
 
-/// The same for `tests/deploy`. Only CI installs them, because Debian starts some of them as services.
+/// Like `SYSTEM`, for the programs that `tests/deploy` needs. Only CI installs them, because Debian starts some of them
+/// as services.
 const SYSTEM_DEPLOY: &[(&str, &[&str])] = &[
     ("ip", &["iproute2"]),
     ("openssl", &["openssl"]),
@@ -73,7 +74,7 @@ const SYSTEM_DEPLOY: &[(&str, &[&str])] = &[
     ("prometheus", &["prometheus"]),
 ];
 
-/// Which tests are to be set up.
+/// Whether to set up the tests of a plain `verify` or those of `verify --full`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     Gate,
@@ -95,7 +96,7 @@ pub(crate) fn kafka_libs() -> Option<PathBuf> {
         .then(|| folder.join("libs"))
 }
 
-/// A program of `tools-requirements.txt`: the one that setup installed, else one on the search path.
+/// Finds a program of `tools-requirements.txt`: in the environment that setup installed, or else on the search path.
 pub(crate) fn tool(name: &str) -> Option<PathBuf> {
     let ours = target().join("tools/venv/bin").join(name);
     if ours.is_file() {
@@ -114,7 +115,7 @@ fn venv_python(venv: &Path) -> Option<PathBuf> {
         .then(|| venv.join("bin/python"))
 }
 
-/// For a person: with the log's end when it fails.
+/// Runs from the command line, and prints the end of the log, with more lines on failure.
 pub(crate) fn run_shown(system: bool) -> Result<(), String> {
     let log = target().join("verify/setup.log");
     let _ = std::fs::remove_file(&log);
@@ -123,7 +124,7 @@ pub(crate) fn run_shown(system: bool) -> Result<(), String> {
     result
 }
 
-/// Sets up all parts. Outside CI a part that cannot be had is noted in the log, not an error.
+/// Sets up all parts. Outside CI, a part that cannot be installed is only noted in the log.
 pub(crate) fn run(log: &Path, scope: Scope, system: bool) -> Result<(), String> {
     run_logged(&mut cargo(["fetch", "--locked"]), log, STEP_MAX)?;
     let parts: [(&str, Part); 8] = [
@@ -183,7 +184,7 @@ fn note(log: &Path, line: &str) -> Result<(), String> {
     writeln!(file, "setup: {line}").map_err(|e| format!("cannot write {}: {e}", log.display()))
 }
 
-/// Installs missing system packages, or names them.
+/// Installs missing system packages if `install` is set. Otherwise returns an error that lists them.
 fn packages(log: &Path, install: bool, is_full: bool) -> Result<(), String> {
     let wanted = match (is_full, in_ci()) {
         (false, _) => SYSTEM.to_vec(),
@@ -235,7 +236,7 @@ fn apt_get(args: &[&str], log: &Path) -> Result<(), String> {
     run_logged(&mut apt, log, STEP_MAX)
 }
 
-/// A virtual environment that holds exactly what the requirements pin.
+/// Creates a virtual environment with exactly the packages that the requirements pin.
 fn venv(folder: &Path, requirements: &str, log: &Path) -> Result<(), String> {
     let pins = root().join(requirements);
     let stamp = folder.join("requirements.txt");
@@ -261,7 +262,7 @@ fn venv(folder: &Path, requirements: &str, log: &Path) -> Result<(), String> {
     copy(&pins, &stamp)
 }
 
-/// Kafka's tools and broker, as the pom pins them.
+/// Installs Kafka's tools and broker, in the version that the pom pins.
 fn kafka(log: &Path) -> Result<(), String> {
     kafka_release(KAFKA_VERSION, log)
 }
@@ -272,12 +273,12 @@ pub(crate) fn kafka_release(version: &str, log: &Path) -> Result<(), String> {
     install_jars(&text, &kafka_folder(version), log)
 }
 
-/// The further releases of the Java client, and Kafka Connect, as the poms in `tests/clients/maven` pin them.
+/// Installs the other releases of the Java client, and Kafka Connect, as pinned by the poms in `tests/clients/maven`.
 fn java_clients(log: &Path) -> Result<(), String> {
     install_poms(&["java-3.9", "java-4.4", "connect-4.3"], log)
 }
 
-/// The oldest and the newest source of a migration that runs with ZooKeeper.
+/// Installs the oldest and the newest ZooKeeper-based Kafka that a migration can start from.
 fn zookeeper_kafkas(log: &Path) -> Result<(), String> {
     install_poms(&["zookeeper-kafka-2.8", "zookeeper-kafka-3.9"], log)
 }
@@ -290,7 +291,7 @@ fn install_poms(names: &[&str], log: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// The reference for the schema registry's verdicts on Avro schemas.
+/// Installs Avro's Java library, the reference for the schema registry's verdicts on Avro schemas.
 fn avro_library(log: &Path) -> Result<(), String> {
     let text = read_pom("../registry/avro-oracle/pom.xml")?;
     install_jars(&text, &target().join("clients/avro-oracle"), log)

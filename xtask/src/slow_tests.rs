@@ -1,10 +1,10 @@
-//! The slow tier: the end-to-end and client tests that `tests/slow-tests.txt` takes out of the gate.
+//! The slow tier: the end-to-end and client tests in `tests/slow-tests.txt`, which `verify` leaves out by default.
 
 use std::collections::BTreeSet;
 
 const LIST: &str = include_str!("../../tests/slow-tests.txt");
 
-/// Which tests a run has.
+/// The tests that a run includes: those of a plain `verify`, the slow ones, or both.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tier {
     Gate,
@@ -12,13 +12,14 @@ pub(crate) enum Tier {
     Both,
 }
 
-/// The listed end-to-end tests. The others are client tests, which `tests/clients/run.py` reads from the list.
+/// Returns the end-to-end tests in the list. The other entries are client tests, which `tests/clients/run.py` reads
+/// from the list itself.
 pub(crate) fn end_to_end() -> impl Iterator<Item = &'static str> {
     LIST.lines()
         .filter(|line| !line.starts_with('#') && line.contains("::"))
 }
 
-/// Fails unless the output of the test binary's `--list` has each of [`end_to_end`].
+/// Fails unless `listing`, the output of the test binary's `--list`, contains every test of [`end_to_end`].
 pub(crate) fn check_names(listing: &str) -> Result<(), String> {
     let existing: BTreeSet<_> = listing
         .lines()

@@ -1,8 +1,7 @@
-//! `cargo xtask tidy`: the house rules that a machine can check.
+//! `cargo xtask tidy`: checks the project rules that can be checked automatically.
 //!
-//! Reads the tree once into memory; every rule is a pure function from files to findings, so that
-//! each can be tested on a few lines of text. Rules about code look at it without its comments and
-//! strings: prose may name what code must not use.
+//! The tree is read into memory once. Every rule is a pure function from files to findings, so that it can be tested on
+//! a few lines of text. Rules about code ignore comments and strings, because prose may mention what code must not use.
 
 mod admission;
 mod code;
@@ -24,7 +23,7 @@ pub(crate) struct SourceFile {
     text: String,
 }
 
-/// One broken rule.
+/// One violation of a rule.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     path: String,
@@ -33,15 +32,15 @@ pub(crate) struct Finding {
     what: String,
 }
 
-/// What tidy has to say.
+/// The result of a tidy run.
 pub(crate) struct Report {
     findings: Vec<Finding>,
-    /// Long files, which only their writers can judge.
+    /// Notes about long files. They fail nothing, because the author decides whether to split a file.
     remarks: Vec<Finding>,
     files: usize,
 }
 
-/// Folders that hold nothing of ours; in a second worktree `.git` is a file.
+/// Folders without source files of the project. `.git` is also skipped where it is a file, as in a second worktree.
 const SKIPPED: &[&str] = &[
     "target",
     ".git",
@@ -102,7 +101,7 @@ fn read_tree(folder: &Path, below: &str, files: &mut Vec<SourceFile>) {
         if kind.is_dir() {
             read_tree(&entry.path(), &path, files);
         } else if kind.is_file()
-            // Test vectors and the like are no text; nothing here is about them.
+            // Binary files, such as test vectors, are skipped, because no rule applies to them.
             && let Ok(text) = std::fs::read_to_string(entry.path())
         {
             files.push(SourceFile { path, text });
@@ -124,7 +123,7 @@ impl SourceFile {
         self.path.strip_prefix("crates/")?.split('/').next()
     }
 
-    /// Tests that stand in files of their own.
+    /// Whether the file contains only tests, benchmarks or examples.
     fn is_test(&self) -> bool {
         let folder = ["/tests/", "/benches/", "/examples/"];
         folder.iter().any(|f| self.path.contains(f))

@@ -1,11 +1,11 @@
-//! `cargo xtask verify`: everything that has to hold before a change lands, in stages.
+//! `cargo xtask verify`: runs, in stages, all checks that must pass before a change is merged.
 //!
-//! Stages run side by side, as far as `stages` allows. Each writes to `target/verify/STAGE.log`; a
-//! failed one shows the end of it and the others still run. The last line is always `N passed,
-//! N failed, N skipped`, counted from the test runners' own closing lines. A stage that fails
-//! without a failed test counts as one failure.
+//! Stages run in parallel, as far as their dependencies in `stages` allow. Each stage writes to
+//! `target/verify/STAGE.log`. If a stage fails, the end of its log is printed and the other stages still run. The last
+//! line is always `N passed, N failed, N skipped`, counted from the summary lines of the test runners. A stage that
+//! fails without a failed test counts as one failure.
 //!
-//! Writes nothing outside `target/`; `cargo xtask fix` is the command that edits.
+//! The command writes nothing outside `target/`. Use `cargo xtask fix` to edit the sources.
 
 mod changed;
 mod core_tests;
@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-/// Tests as the runners count them.
+/// The test counts that the test runners report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
     passed: u64,
@@ -88,7 +88,7 @@ impl std::fmt::Display for Counts {
     }
 }
 
-/// What `verify` was asked for.
+/// The options of `verify`.
 #[derive(clap::Args, Default)]
 pub(crate) struct Args {
     /// Run this stage alone; may be given several times
@@ -97,7 +97,7 @@ pub(crate) struct Args {
     /// Add the long stages, and run every client test against a single node too
     #[arg(long)]
     full: bool,
-    /// For the time between two edits: rustfmt, tidy, and the tests and lints of the changed crates
+    /// Run a fast check between edits: rustfmt, tidy, and the tests and lints of the changed crates
     #[arg(long, conflicts_with_all = ["full", "against_kafka"])]
     quick: bool,
     /// Test the crates that differ from this commit [default: HEAD, or HEAD~ in a clean checkout]
@@ -106,7 +106,7 @@ pub(crate) struct Args {
     /// Add two seeds of every simulation scenario
     #[arg(long, requires = "quick")]
     seeds: bool,
-    /// Leave out the tests of `cargo xtask test`, which has just run them
+    /// Leave out the tests of `cargo xtask test`, if that command has just run them
     #[arg(long, conflicts_with = "quick")]
     skip_core_tests: bool,
     /// Print the stages and run none
@@ -169,9 +169,9 @@ fn run_stages(stages: &[Stage], args: &Args) -> ExitCode {
     }
 }
 
-/// Runs each stage on a thread of its own, once the stages that it waits for have ended.
+/// Runs each stage on its own thread, once the stages that it depends on have ended.
 fn run_in_order<T: Send>(stages: &[&Stage], run: impl Fn(&Stage) -> T + Sync) -> Vec<T> {
-    /// Also a stage that panics has ended.
+    /// Marks a stage as ended on drop, even if the stage panics.
     struct Ended<'a>(&'a OnceLock<()>);
     impl Drop for Ended<'_> {
         fn drop(&mut self) {
@@ -229,7 +229,7 @@ fn run_stage(stage: &Stage, args: &Args) -> (Counts, Result<(), String>) {
     } else {
         counts.to_string()
     };
-    // One report at a time.
+    // The lock keeps the reports of different stages from interleaving.
     let mut stdout = std::io::stdout().lock();
     println!("{:8} {seconds:6.1} s  {word:6} {shown}", stage.name);
     for line in text
@@ -253,7 +253,7 @@ fn run_stage(stage: &Stage, args: &Args) -> (Counts, Result<(), String>) {
     (counts, result)
 }
 
-/// The first lines of each panic in a log: the end of the log rarely has them.
+/// Returns the first lines of each panic in a log, because the end of the log rarely includes them.
 fn panics(log: &str) -> Vec<&str> {
     const LINES_EACH: usize = 25;
     let starts = log.match_indices("\nthread '").take(10);

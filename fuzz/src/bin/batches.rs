@@ -1,7 +1,7 @@
-//! Record batches, through validation, lookup, compaction and recompression.
+//! Fuzzes the validation, lookup, compaction and recompression of record batches.
 //!
-//! The first byte chooses between the input as a batch and, for each codec, a valid batch that the
-//! input patches: random bytes would rarely get past a compressed stream's header.
+//! The first byte selects whether the input is used as a batch, or as patches to a valid batch of one of the codecs.
+//! Patches are needed because random bytes would rarely get past the header of a compressed stream.
 
 #![no_main]
 
@@ -53,7 +53,7 @@ fn valid(codec: Codec) -> Bytes {
     builder.build().expect("the batch has records")
 }
 
-/// A batch in which pairs of position and value replace bytes.
+/// Returns `valid` with bytes replaced. `patches` consists of (position, value) pairs.
 fn patched(valid: &[u8], patches: &[u8]) -> Vec<u8> {
     let mut batch = valid.to_vec();
     for patch in patches.chunks_exact(2) {
@@ -63,7 +63,7 @@ fn patched(valid: &[u8], patches: &[u8]) -> Vec<u8> {
     batch
 }
 
-/// With the length and CRC of its bytes.
+/// Sets the batch's length and CRC fields to match its bytes.
 fn sealed(mut batch: Vec<u8>) -> Bytes {
     let length = u32::try_from(batch.len() - LENGTH_AT - 4).expect("inputs are short");
     batch[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&length.to_be_bytes());
@@ -72,7 +72,7 @@ fn sealed(mut batch: Vec<u8>) -> Bytes {
     batch.into()
 }
 
-/// No reader panics, and a batch that a node would accept is still valid after recompression.
+/// Checks that no reader panics, and that a batch that a node would accept is still valid after recompression.
 fn check(batch: &Bytes) {
     if validate(batch).is_err() {
         return;

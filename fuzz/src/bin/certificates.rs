@@ -1,6 +1,7 @@
-//! X.509 certificates, which any peer can send, their paths and signatures, and PEM, PKCS#12 and JKS stores.
+//! Fuzzes X.509 certificates, which any peer can send, their certification paths and signatures, and PEM, PKCS#12 and
+//! JKS stores.
 //!
-//! The private modules of `chronik-tls` are included by path. Its test stores are the first corpus.
+//! The private modules of `chronik-tls` are included by path. That crate's test stores are the initial corpus.
 
 #![no_main]
 #![allow(
@@ -36,7 +37,7 @@ use self::tls::{
 const PASSWORD: &str = "store-secret";
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    // Without a password the MAC is not checked, so a changed store is still read.
+    // Without a password the MAC is not checked, so a mutated store is still parsed.
     for password in [None, Some(PASSWORD)] {
         let Ok(entries) = Entries::read(input, password) else {
             continue;

@@ -1,4 +1,5 @@
-//! A client's frame after its size: the header, and then the body of the API that the header names.
+//! Fuzzes a client's frame without its size prefix: the request header, and then the body of the API that the header
+//! names.
 
 #![no_main]
 

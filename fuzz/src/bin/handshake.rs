@@ -1,12 +1,12 @@
-//! The handshake between nodes. The first byte chooses the secrets and one of three checks: bytes to the
-//! accepting node, bytes to the calling node, or changes to an exchange between the two.
+//! Fuzzes the handshake between nodes. The first byte selects the secrets and one of three checks: the input is sent to
+//! the accepting node, or sent to the connecting node, or used to corrupt a real handshake between the two.
 //!
 //! Private modules are included by path, which keeps the server and the Raft node out of this build.
 
 #![no_main]
 #![allow(dead_code, reason = "only the handshake is fuzzed")]
 
-// The included modules find the few items that they need of these crates here.
+// This crate stands in for these two crates, and provides the few items that the included modules need from them.
 extern crate self as chronik_raft;
 extern crate self as chronik_settings;
 
@@ -50,7 +50,8 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let rng = Rng::seeded(1);
     RUNTIME.block_on(async {
         let mut stream = join(bytes, sink());
-        // The fuzzer may copy a proof from a comparison, so these two only must not panic.
+        // The fuzzer can copy a valid proof from a comparison that it observes. So the first two cases may succeed, and
+        // only must not panic.
         match choice % 4 {
             0 => drop(welcome(&mut stream, identity(2), &theirs, &rng).await),
             1 => drop(
@@ -69,7 +70,8 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     });
 });
 
-/// Changes the bytes of a real exchange. A node then refuses it, or learns only what its peer has said.
+/// Corrupts the bytes of a real handshake. Each node must either reject the handshake or learn only what its peer
+/// really sent.
 async fn exchange(ours: &Secret, theirs: &Secret, changes: &[u8]) {
     let ((mut caller, near), (mut answerer, far)) = (duplex(4096), duplex(4096));
     let (rng, channel) = (&Rng::seeded(1), Channel::Append);
@@ -87,7 +89,8 @@ async fn exchange(ours: &Secret, theirs: &Secret, changes: &[u8]) {
     }
 }
 
-/// Passes the three messages on. Each triple of `changes` is a message, a position and a mask.
+/// Forwards the three handshake messages, and returns whether it changed any. Each triple in `changes` is a message
+/// index, a byte position and an XOR mask.
 async fn relay(mut ends: [DuplexStream; 2], changes: &[u8]) -> bool {
     let mut is_changed = false;
     for (turn, from) in [0, 1, 0].into_iter().enumerate() {

@@ -1,5 +1,5 @@
-//! Frames between nodes, and the replication and metadata messages in them. The first byte chooses
-//! the reader.
+//! Fuzzes the frames between nodes, and the replication and metadata messages in them. The first byte selects the
+//! decoder.
 //!
 //! The server's private modules are included by path, which keeps the server out of this build.
 //! Absent: the handshake and Raft's own messages, which have their own targets.
@@ -42,7 +42,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     }
 });
 
-/// The result of a read from memory, which never waits.
+/// Returns the result of a read from memory, which never has to wait.
 fn ready<T>(read: impl Future<Output = T>) -> T {
     match pin!(read).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,

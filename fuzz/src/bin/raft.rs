@@ -1,8 +1,8 @@
-//! The messages of the metadata log. The first byte chooses the message; one that decodes must decode
-//! to the same after it is encoded again.
+//! Fuzzes the Raft messages of the metadata log. The first byte selects the message type. A message that decodes must
+//! survive an encode and decode round trip unchanged.
 //!
-//! Private modules are included by path, which keeps the Raft node out of this build.
-//! Absent: what openraft does with a message, which trusts its peers; the simulation covers that.
+//! Private modules are included by path, which keeps the Raft node out of this build. Absent: openraft's handling of a
+//! message, because openraft trusts its peers. The simulation covers that.
 
 #![no_main]
 #![allow(dead_code, reason = "only the codecs are fuzzed")]
@@ -18,7 +18,7 @@ mod types;
 #[path = "../../../crates/chronik-raft/src/wire.rs"]
 mod wire;
 
-/// The part of the log's module that the included modules name.
+/// A stand-in for the part of the `log` module that the included modules use.
 mod log {
     pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
         crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
@@ -93,7 +93,7 @@ fn envelope(message: &[u8]) {
     }
 }
 
-/// Snapshot chunks, each after one byte with its length.
+/// Reassembles a snapshot from the input, which is a sequence of chunks with a one-byte length prefix each.
 fn assemble(mut rest: &[u8]) {
     let (mut assembly, mut received) = (Assembly::default(), 0);
     while let [length, more @ ..] = rest {

@@ -1,5 +1,5 @@
-//! The schema registry's records and REST requests, in any order. The included file has the
-//! properties, which a test also checks.
+//! Fuzzes the schema registry with records and REST requests in any order. The included file defines the properties,
+//! which a regular test also checks.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Request bodies. The first two bytes choose the request and one of its versions.
+//! Fuzzes request bodies. The first two bytes select the request type and one of its versions.
 
 #![no_main]
 

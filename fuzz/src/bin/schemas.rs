@@ -1,5 +1,5 @@
-//! Avro, Protobuf and JSON schemas with their payloads: parsing, printing, comparing, validating,
-//! decoding and encoding. The included file has the properties, which a test also checks.
+//! Fuzzes Avro, Protobuf and JSON schemas with their payloads: parsing, printing, comparing, validating, decoding and
+//! encoding. The included file defines the properties, which a regular test also checks.
 
 #![no_main]
 

@@ -5,7 +5,7 @@ use crate::process::{cargo, command, create_dir, root, run_logged, succeeds, tar
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The commits from which a cluster must be upgradable node by node: the preview, and every release.
+/// The commits from which a cluster must support a rolling upgrade: the preview of 0.1.0, and every release.
 const OLD_COMMITS: [&str; 7] = [
     "67ca4b9cffb0a00e517f9a131908a8adbac9d80f",
     "58fd2c2299550bde4f6978e23f2a5c4691e3c68a",
@@ -16,7 +16,7 @@ const OLD_COMMITS: [&str; 7] = [
     "d1b7925991c529dea5e11bcfcdc2cc6f4912a60a",
 ];
 
-/// The part of the run that starts from this binary. Only the preview has no users.
+/// Returns the part of the upgrade run to use for this old binary. Only the preview lacks the `user` command.
 pub(super) fn part_for(binary: &Path) -> &'static str {
     match succeeds(command(binary).args(["user", "--help"])) {
         true => "secured",
@@ -24,7 +24,8 @@ pub(super) fn part_for(binary: &Path) -> &'static str {
     }
 }
 
-/// The binaries of [`OLD_COMMITS`]. Their builds share the compiled dependencies, which are deleted afterwards.
+/// Builds and returns the binaries of [`OLD_COMMITS`]. The builds share their compiled dependencies, which are deleted
+/// afterwards.
 pub(super) fn old_binaries(log: &Path, deadline: Duration) -> Result<Vec<PathBuf>, String> {
     let folder = target().join("upgrade");
     let binaries = OLD_COMMITS
@@ -63,7 +64,8 @@ fn old_binary(
     let mut archive = command("git");
     archive.args(["archive", commit, "-o"]).arg(&tarball);
     let mut extract = command("tar");
-    // With the commit's time, cargo would take the files for older than the previous commit's build.
+    // The files get the current time. With the commit's time, cargo would consider them older than the previous
+    // commit's build, and not recompile them.
     extract
         .args(["--touch", "-xf"])
         .arg(&tarball)
@@ -73,7 +75,7 @@ fn old_binary(
     build
         .current_dir(&source)
         .env("CARGO_TARGET_DIR", folder.join("build"))
-        // The load is light: a short build matters more than a fast binary.
+        // The test's load is light, so a short build matters more than a fast binary.
         .env("CARGO_PROFILE_DEV_OPT_LEVEL", "0")
         .env("CARGO_PROFILE_DEV_DEBUG", "false")
         .env("CARGO_INCREMENTAL", "0")

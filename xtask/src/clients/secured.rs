@@ -1,7 +1,7 @@
 //! The broker of the `security.` client tests: one node with ACLs, a SASL_SSL and a mutual TLS listener.
 //!
-//! Chronik and Kafka get the same security settings, and the built `chronik` prepares both. The tests
-//! administer the broker through a plaintext listener, whose anonymous principal is a super user.
+//! Chronik and Kafka get the same security settings, and the built `chronik` creates the certificates and the user for
+//! both. The tests administer the broker through a plaintext listener, whose anonymous principal is a super user.
 
 use super::{
     BUILD_MAX, Broker, Endpoints, Options, SETTINGS, binary, configure, drive_python, scratch, stop,
@@ -17,12 +17,12 @@ const USER: &str = "alice";
 const PASSWORD: &str = "correct horse, battery=staple";
 const COMMAND_MAX: Duration = Duration::from_secs(60);
 
-/// Whether a test of this name runs only here.
+/// Whether the test with this name runs only against the secured broker.
 pub(super) fn owns(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
-/// Whether a run includes these tests. The gate has no time for them.
+/// Whether a run includes the security tests. They take too long for `verify` without `--full`.
 pub(super) fn is_chosen(options: &Options) -> bool {
     let mut names = options.only.iter();
     matches!(options.broker, Broker::Built | Broker::Kafka { nodes: 1 })

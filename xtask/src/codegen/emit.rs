@@ -1,8 +1,8 @@
-//! Writes the schema as Rust: one file a message, plus the list of them and `ApiKey`.
+//! Emits the schema as Rust: one file per message, plus the list of all messages and `ApiKey`.
 //!
-//! A struct becomes its fields, its defaults and one `Wire` impl: two walks over the same
-//! fields, a line each; what a line does is a generic helper of the protocol crate. Both walks
-//! are `#[inline]`, so that only the messages in use are compiled to machine code.
+//! Each struct gets its fields, its defaults and one `Wire` impl. The impl's `read` and `write` have one line per
+//! field, which calls a generic helper of the protocol crate. Both are `#[inline]`, so that only the messages in use
+//! are compiled to machine code.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ use super::schema::{Field, Kind, Message, Struct, Type};
 pub(super) const ROOT: &str = "generated.rs";
 pub(super) const DIR: &str = "generated";
 
-/// All files by path.
+/// Returns the contents of all generated files, keyed by path.
 pub(super) fn files(messages: &[Message]) -> Result<BTreeMap<PathBuf, String>, String> {
     let mut files = BTreeMap::new();
     for message in messages.iter().filter(|message| !message.unused) {
@@ -251,7 +251,7 @@ fn is_error(field: &Field) -> bool {
     matches!(field.name.as_str(), "ErrorCode" | "PartitionErrorCode")
 }
 
-/// The struct a field holds, once or many times.
+/// Returns the struct that a field contains, directly or as the element of an array.
 fn inner<'a>(message: &'a Message, field: &Field) -> Option<&'a Struct> {
     let name = match &field.kind {
         Type::Struct(name) => name,
@@ -264,14 +264,14 @@ fn inner<'a>(message: &'a Message, field: &Field) -> Option<&'a Struct> {
     message.structs.iter().find(|def| def.name == *name)
 }
 
-/// Whether a struct, or one within it, has an error code.
+/// Whether a struct, or a struct nested in it, has an error code field.
 fn tells_errors(message: &Message, def: &Struct) -> bool {
     def.fields.iter().any(|field| {
         is_error(field) || inner(message, field).is_some_and(|part| tells_errors(message, part))
     })
 }
 
-/// A line for each field in which error codes are found.
+/// Emits the body of `visit_errors`: one line for each field that contains error codes.
 fn emit_visits(message: &Message, def: &Struct) -> String {
     let mut out = String::new();
     for field in &def.fields {
@@ -390,7 +390,7 @@ fn emit_wire(message: &Message, def: &Struct, out: &mut String) -> Result<(), St
     Ok(())
 }
 
-/// The end of a struct in a flexible version: its tagged fields in the order of their tags.
+/// Emits the code for the end of a struct in a flexible version: its tagged fields, in tag order.
 fn emit_tags(
     message: &Message,
     def: &Struct,
@@ -451,7 +451,7 @@ fn emit_tags(
     Ok(())
 }
 
-/// The two lines of one untagged field.
+/// Emits the read line and the write line of one untagged field.
 fn emit_field(
     message: &Message,
     def: &Struct,
@@ -511,7 +511,7 @@ fn emit_field(
     Ok(())
 }
 
-/// The fewest bytes that one value of the struct takes in any version.
+/// Returns the minimum encoded size of the struct in any version.
 fn min_wire(message: &Message, def: &Struct) -> usize {
     def.versions
         .clone()

@@ -1,4 +1,4 @@
-//! How names, types, defaults and versions of the schema look in Rust.
+//! Maps the schema's names, types, defaults and versions to Rust.
 
 use super::schema::{Field, Message, Type, Versions};
 
@@ -51,7 +51,7 @@ fn plain_type(kind: &Type) -> String {
     }
 }
 
-/// The default as an expression, or `None` where it is the Rust type's own.
+/// Returns the field's default as an expression, or `None` if it equals the default of the Rust type.
 pub(super) fn default_value(field: &Field) -> Option<String> {
     let nullable = field.null.is_some();
     match (&field.kind, field.default.as_deref()) {
@@ -111,7 +111,7 @@ pub(super) fn is_default(field: &Field) -> String {
     }
 }
 
-/// The opposite of an expression of `is_default`, in the form clippy wants.
+/// Negates an expression from `is_default`, in the form that clippy accepts.
 pub(super) fn not(expression: &str) -> String {
     if let Some(positive) = expression.strip_prefix('!') {
         return positive.to_owned();

@@ -1,10 +1,10 @@
-//! Reads the schema table. Its header explains the notation.
+//! Parses the schema table. The table's header explains the notation.
 //!
-//! Absent on purpose: nothing here knows about Rust; `emit` does.
+//! Absent: anything specific to Rust, which belongs in `emit`.
 
 use std::ops::RangeInclusive;
 
-/// Versions, both ends included. A table's open range (`3+`) ends at `i16::MAX`.
+/// An inclusive range of versions. An open range in the table (`3+`) ends at `i16::MAX`.
 pub(super) type Versions = RangeInclusive<i16>;
 
 /// One message: a top-level struct with a name of its own.
@@ -16,11 +16,11 @@ pub(super) struct Message {
     pub(super) versions: Versions,
     /// First version in the compact encoding with tagged fields.
     pub(super) flexible: Option<i16>,
-    /// The newest version is not served by default.
+    /// Whether the newest version is unstable, and so is not served by default.
     pub(super) unstable: bool,
-    /// No code reads or writes it, so it gets no codec. A request keeps its `ApiKey`.
+    /// Whether no code reads or writes the message, so that it gets no codec. An unused request keeps its `ApiKey`.
     pub(super) unused: bool,
-    /// The message itself first, then every struct below it.
+    /// The message's own struct first, followed by all nested structs.
     pub(super) structs: Vec<Struct>,
 }
 
@@ -29,13 +29,13 @@ pub(super) enum Kind {
     Request,
     Response,
     CoordinatorKey,
-    /// Headers, data messages, values of coordinators.
+    /// Headers, data messages, and the values of coordinator records.
     Other,
 }
 
 pub(super) struct Struct {
     pub(super) name: String,
-    /// Where it can occur, within the message's versions.
+    /// The versions of the message in which the struct can occur.
     pub(super) versions: Versions,
     pub(super) fields: Vec<Field>,
 }
@@ -43,13 +43,13 @@ pub(super) struct Struct {
 pub(super) struct Field {
     pub(super) name: String,
     pub(super) kind: Type,
-    /// Within the struct's versions; never empty.
+    /// The versions that have this field. They are a non-empty subset of the struct's versions.
     pub(super) versions: Versions,
     pub(super) tag: Option<u32>,
-    /// Where null is legal; `None` if nowhere.
+    /// The versions in which the field may be null, or `None` if it is never nullable.
     pub(super) null: Option<Versions>,
     pub(super) default: Option<String>,
-    /// Written in the old encoding even where the message is flexible.
+    /// Whether the field uses the non-compact encoding even in flexible versions.
     pub(super) never_flexible: bool,
     pub(super) ignorable: bool,
 }
@@ -57,11 +57,11 @@ pub(super) struct Field {
 #[derive(Clone, PartialEq)]
 pub(super) enum Type {
     Bool,
-    /// The Rust name: `i8`, `u16`, `f64` and so on, with its size in bytes.
+    /// A number, with the name of its Rust type (`i8`, `u16`, `f64` and so on) and its size in bytes.
     Number(&'static str, usize),
     Uuid,
     String,
-    /// `bytes` and `records`; records are null by default.
+    /// The schema types `bytes` and `records`. A `records` field is null by default.
     Bytes {
         records: bool,
     },
@@ -145,7 +145,7 @@ fn parse_message(line: &str, body: &[(usize, &str)]) -> Result<Option<Message>, 
     Ok(Some(message))
 }
 
-/// Reads siblings at `depth` and, below them, the structs they define.
+/// Parses the fields at indentation `depth`, and the nested structs that they define.
 fn parse_fields(
     rest: &mut &[(usize, &str)],
     depth: usize,

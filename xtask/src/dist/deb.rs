@@ -18,7 +18,7 @@ const FILES: [(&str, &str); 7] = [
     ("postrm", "DEBIAN/postrm"),
 ];
 
-/// Returns the package's file name.
+/// Builds the package, and returns its file name.
 pub(super) fn build(release: &Release, prefix: &Path) -> Result<String, String> {
     let tree = release.staging.join("deb");
     create_dir(&tree)?;
@@ -28,7 +28,7 @@ pub(super) fn build(release: &Release, prefix: &Path) -> Result<String, String> 
     }
     let copyright = tree.join("usr/share/doc/chronik/copyright");
     copy(&root().join("LICENSE"), &copyright)?;
-    // Debian sorts 1.0.0~rc.1 before 1.0.0.
+    // A pre-release version uses `~`, because Debian sorts 1.0.0~rc.1 before 1.0.0.
     let (version, arch) = (release.version.replace('-', "~"), release.arch);
     let usage = output(command("du").args(["-sk", "--apparent-size"]).arg(&tree))?;
     let kib = usage.split_whitespace().next().unwrap_or("0");
@@ -50,7 +50,8 @@ pub(super) fn build(release: &Release, prefix: &Path) -> Result<String, String> 
     let conffiles: Vec<_> = conffiles.map(|(_, path)| format!("/{path}\n")).collect();
     write(&tree.join("DEBIAN/conffiles"), conffiles.concat())?;
     output(command("chmod").args(["-R", "u=rwX,go=rX,a-s"]).arg(&tree))?;
-    // Operators add passwords to it. `postinst` gives it to the service's group.
+    // The configuration file is not world-readable, because operators add passwords to it. `postinst` assigns it to the
+    // service's group.
     output(
         command("chmod")
             .arg("640")
@@ -58,7 +59,7 @@ pub(super) fn build(release: &Release, prefix: &Path) -> Result<String, String> 
     )?;
     let name = format!("chronik_{version}_{arch}.deb");
     let mut build = command("dpkg-deb");
-    // Every release of dpkg reads gzip; Ubuntu's default, zstd, is unknown to older Debian.
+    // Every release of dpkg reads gzip, whereas older Debian releases cannot read zstd, which is Ubuntu's default.
     build.args(["--root-owner-group", "-Zgzip", "--build"]);
     build.arg(&tree).arg(release.out.join(&name));
     output(build.env("SOURCE_DATE_EPOCH", &release.time))?;

@@ -10,7 +10,7 @@ use crate::process::{command, create_dir, root, succeeds};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// The user and the group. The Helm chart has the same number.
+/// The user id and group id in the image. The Helm chart uses the same number.
 const USER: u32 = 65532;
 const BINARY: &str = "/usr/bin/chronik";
 const VOLUME: &str = "var/lib/chronik";
@@ -36,16 +36,17 @@ const SCRIPTS: [(&str, &str); 8] = [
 pub(super) enum Variant {
     /// Only the binary.
     Plain,
-    /// With BusyBox, and scripts in place of those of Kafka's images.
+    /// The binary, BusyBox, and scripts that replace the scripts of Kafka's images.
     Shell,
 }
 
-/// Whether this machine has what [`Variant::Shell`] needs. ldd fails for a static binary.
+/// Whether this machine has the static BusyBox that [`Variant::Shell`] needs. A static binary is recognised by ldd
+/// failing on it.
 pub(super) fn has_static_busybox() -> bool {
     Path::new(BUSYBOX).exists() && !succeeds(command("ldd").arg(BUSYBOX))
 }
 
-/// Returns the archive's file name.
+/// Builds the image, and returns the archive's file name.
 pub(super) fn build(release: &Release, name: &str, variant: Variant) -> Result<String, String> {
     let suffix = match variant {
         Variant::Plain => "",
@@ -75,7 +76,8 @@ pub(super) fn build(release: &Release, name: &str, variant: Variant) -> Result<S
     let manifest =
         json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer] });
     let mut manifest = add_json(&manifest, MANIFEST)?;
-    // With `localhost`, no engine looks for the image in a public registry. The release workflow renames it.
+    // The `localhost` prefix keeps container engines from looking for the image in a public registry. The release
+    // workflow renames the image.
     let version = format!("{}{suffix}", release.version);
     let tag = format!("localhost/chronik:{version}");
     manifest["platform"] = json!({ "os": "linux", "architecture": release.arch });
@@ -129,7 +131,7 @@ fn add_shell(tree: &Path) -> Result<(), String> {
     write(&doc.join("SOURCE"), source)
 }
 
-/// The root file system as an uncompressed archive. The user owns only the directories for data.
+/// Builds the root file system as an uncompressed archive. The image's user owns only the data directories.
 fn layer(release: &Release, tree: &Path) -> Result<PathBuf, String> {
     let inside = |path: &Path| tree.join(path.strip_prefix("/").unwrap_or(path));
     copy(&release.binary, &inside(Path::new(BINARY)))?;
@@ -177,7 +179,8 @@ fn configuration(release: &Release, diff_id: &str, variant: Variant) -> Value {
             "User": format!("{USER}:{USER}"),
             "Entrypoint": [entrypoint],
             "Cmd": ["start"],
-            // The defaults are in a file, because variables would override the user's own file.
+            // The defaults are in a file, because environment variables would override the user's own configuration
+            // file.
             "Env": ["PATH=/usr/bin:/bin", "CHRONIK_CONFIG=/etc/chronik/chronik.toml"],
             "WorkingDir": format!("/{VOLUME}"),
             "Volumes": { format!("/{VOLUME}"): {} },

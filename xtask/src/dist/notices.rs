@@ -1,4 +1,4 @@
-//! The licences of the third-party code in the binary, as one text file for every package.
+//! Collects the licences of the third-party code in the binary into one text file, which every package includes.
 //!
 //! Absent: the console's libraries, whose licences are at the top of its script.
 
@@ -14,10 +14,10 @@ The source of each crate is at https://crates.io/crates/NAME/VERSION. The Rust s
 under MIT OR Apache-2.0. The licences of the console's libraries are at the top of /console/app.js.
 ";
 const GLIBC_LICENCE: &str = "/usr/share/common-licenses/LGPL-2.1";
-/// A licence file's name begins with one of these, in any case.
+/// The name of a licence file begins with one of these prefixes, ignoring case.
 const PREFIXES: [&str; 5] = ["licence", "license", "copying", "copyright", "notice"];
-/// Crates that are published without a licence file, each with a crate of the same author and
-/// licence that has one.
+/// Crates that are published without a licence file. Each is paired with a crate of the same author and licence that
+/// has such a file.
 const SIBLINGS: [(&str, &str); 5] = [
     ("jsonschema-graph", "jsonschema"),
     ("jsonschema-regex", "jsonschema"),
@@ -29,7 +29,7 @@ const PROTOBUF_NOTICE: &str = "crates/chronik-schema/NOTICE";
 
 pub(super) fn text() -> Result<String, String> {
     let mut notices = format!("{INTRODUCTION}\n");
-    // Many crates have the same text, which is printed once.
+    // Many crates have the same licence text, which is printed only once.
     let mut users = BTreeMap::<String, BTreeSet<String>>::new();
     let crates = linked_crates()?;
     for (name, package) in &crates {
@@ -77,7 +77,7 @@ fn glibc() -> Result<String, String> {
     ))
 }
 
-/// The packages of other projects that are linked into the binary, by `NAME VERSION`.
+/// Returns the third-party packages that are linked into the binary, keyed by `NAME VERSION`.
 fn linked_crates() -> Result<BTreeMap<String, Value>, String> {
     let mut tree = cargo(["tree", "--locked", "--package=chronik", "--prefix=none"]);
     let tree = output(tree.args(["--edges=normal,no-proc-macro", "--no-dedupe"]))?;
@@ -87,7 +87,8 @@ fn linked_crates() -> Result<BTreeMap<String, Value>, String> {
     let metadata: Value = serde_json::from_str(&metadata)
         .map_err(|error| format!("cannot parse cargo's metadata: {error}"))?;
     let packages = metadata["packages"].as_array().into_iter().flatten();
-    // `cargo tree` prints a path after the crates of this workspace, so they match nothing.
+    // The crates of this workspace are left out: `cargo tree` prints a path after their version, so their lines do not
+    // match.
     let named = packages.filter_map(|package| {
         let (name, version) = (package["name"].as_str()?, package["version"].as_str()?);
         let is_linked = linked.contains(format!("{name} v{version}").as_str());
@@ -96,7 +97,8 @@ fn linked_crates() -> Result<BTreeMap<String, Value>, String> {
     Ok(named.collect())
 }
 
-/// Also those in subdirectories, which belong to bundled code, but none in hidden ones.
+/// Finds the licence files in `dir` and in its subdirectories, where they belong to bundled code. Hidden directories
+/// are skipped.
 fn licence_files(dir: &Path) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     for entry in dir.read_dir().map_err(failed("read", dir))? {

@@ -1,7 +1,7 @@
 //! Splits a binary into a stripped one and a file with its symbols.
 //!
-//! The stripped binary names that file in its `.gnu_debuglink` section, by which Rust's backtraces,
-//! gdb and perf find it.
+//! The stripped binary names the symbol file in its `.gnu_debuglink` section, through which Rust's backtraces, gdb and
+//! perf find it.
 
 use super::{failed, output};
 use crate::process::command;

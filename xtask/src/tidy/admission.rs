@@ -6,7 +6,7 @@ use super::{Finding, SourceFile};
 const HANDLERS: &str = "crates/chronik-server/src/api/";
 const RESOLVER: &str = "access.rs";
 const LOOKUPS: [&str; 3] = [".topic(", ".topic_by_id(", ".topics()"];
-/// Calls that match a lookup but find no topic that a client named.
+/// Calls that match a pattern in `LOOKUPS` but do not look up a topic that a client named.
 const EXEMPT: [&str; 3] = [
     ".topic(CONSUMER_OFFSETS)",
     ".topic(TRANSACTION_STATE)",
@@ -27,7 +27,7 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
             continue;
         }
         let code = product_code(&file.text);
-        // A right on the whole cluster covers the topics in the response.
+        // A permission on the whole cluster covers the topics in the response.
         if code.contains("Access::cluster(") {
             continue;
         }

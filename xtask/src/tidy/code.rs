@@ -1,7 +1,7 @@
-//! Rust text without comments and string contents, line by line, so that rules see only code.
+//! Strips comments and string contents from Rust source, line by line, so that rules see only code.
 //!
-//! A small lexer, not a parser: it knows line and nested block comments, strings, raw strings and
-//! character literals, and keeps every line break so that line numbers stay true.
+//! This is a small lexer, not a parser. It handles line comments, nested block comments, strings, raw strings and
+//! character literals, and keeps every line break so that line numbers stay correct.
 
 /// The code of a file. Every character of a comment, string or character literal becomes a space.
 pub(super) fn code_only(text: &str) -> String {
@@ -32,7 +32,7 @@ pub(super) fn product_code(text: &str) -> String {
     out
 }
 
-/// Where the item ends that begins here: after its matching brace, or its semicolon.
+/// Returns the end of the item at the start of `item`: the position after its closing brace or its semicolon.
 fn item_end(item: &str) -> usize {
     let mut depth = 0_usize;
     for (at, c) in item.char_indices() {
@@ -77,7 +77,8 @@ impl Lexer {
         self.chars.get(self.at + ahead).copied().unwrap_or('\0')
     }
 
-    /// Whether the character before belongs to an identifier (`for"` is no raw string); b"" and br"" do not.
+    /// Whether the current `r` continues an identifier, as in `for"`, so that it starts no raw string. The `b` of
+    /// `br""` does not count as an identifier.
     fn in_word(&self) -> bool {
         let before = |back: usize| self.at.checked_sub(back).map(|at| self.chars[at]);
         match before(1) {
@@ -155,7 +156,7 @@ impl Lexer {
         (0..=hashes).for_each(|_| self.blank());
     }
 
-    /// A character literal, or the quote of a lifetime, which has no closing one.
+    /// Consumes a character literal, or the quote of a lifetime, which has no closing quote.
     fn quote(&mut self) {
         let escaped = self.peek(1) == '\\';
         if !escaped && self.peek(2) != '\'' {

@@ -1,7 +1,7 @@
-//! Every event of the node's log stands on its page, with its level and fields, and no other does.
+//! Checks that `docs/log-events.md` lists exactly the events that a node logs, with their levels and fields.
 //!
-//! A line of the log at info or above has the field `event`, by which people and programs find it.
-//! Fields that are formatted into the message are not listed.
+//! Every log line at level info or above has the field `event`, by which people and programs find it. Fields that are
+//! formatted into the message are not listed.
 
 use super::code::product_code;
 use super::{Finding, SourceFile};
@@ -17,11 +17,11 @@ const OTHERS: &[&str] = &[
     "chronik-sim",
     "chronik-verify",
 ];
-/// From the least: what is below info may go without a name.
+/// The log levels, from lowest to highest. Lines below info need no event name.
 const LEVELS: [&str; 5] = ["trace", "debug", "info", "warn", "error"];
 const NAMED_FROM: usize = 2;
 
-/// An event as the code writes it, in one place or several.
+/// The levels and fields of an event, collected from all places in the code that log it.
 #[derive(Default, PartialEq, Eq, Debug)]
 struct Event {
     levels: BTreeSet<String>,
@@ -29,7 +29,7 @@ struct Event {
 }
 
 impl Event {
-    /// The first three columns of its row.
+    /// Returns the first three columns of the event's row in the table.
     fn row(&self, name: &str) -> String {
         let levels: Vec<_> = self.levels.iter().map(String::as_str).collect();
         let fields: Vec<_> = self.fields.iter().map(|f| format!("`{f}`")).collect();
@@ -41,12 +41,12 @@ impl Event {
     }
 }
 
-/// One call of a macro that writes a line.
+/// One call of a logging macro.
 struct Line {
     level: usize,
     name: Option<String>,
     fields: Vec<String>,
-    /// Counted from 1.
+    /// The source line number, counted from 1.
     line: usize,
 }
 
@@ -119,9 +119,9 @@ fn compare(page: &str, written: &BTreeMap<String, Event>) -> Vec<Finding> {
     findings
 }
 
-/// All lines that the code of a file may write.
+/// Returns all logging calls in a file's product code.
 fn lines(text: &str) -> Vec<Line> {
-    // Both have the same characters at the same places, but for blanks.
+    // `text` and `code` have the same characters at the same positions, except where `code` is blanked.
     let (text, code): (Vec<char>, Vec<char>) =
         (text.chars().collect(), product_code(text).chars().collect());
     let macros = LEVELS.map(|level| format!("tracing::{level}!(").chars().collect::<Vec<_>>());
@@ -143,7 +143,7 @@ fn lines(text: &str) -> Vec<Line> {
     found
 }
 
-/// The event's name and the other fields, up to the message.
+/// Parses the arguments of a logging call up to the message. Returns the event's name and the other fields.
 fn fields(text: &[char], code: &[char]) -> (Option<String>, Vec<String>) {
     let (mut name, mut fields) = (None, Vec::new());
     let (mut depth, mut begin) = (0_usize, 0);

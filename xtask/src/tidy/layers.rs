@@ -1,11 +1,11 @@
-//! Which crate may depend on which: the arrows of ARCHITECTURE.md, compared with the manifests.
+//! Checks the manifests against the dependencies between crates that ARCHITECTURE.md allows.
 
 use super::{Finding, SourceFile};
 
-/// The deliberate bugs. Its `sim` feature compiles them in.
+/// The crate with the deliberate bugs. Its `sim` feature compiles them in.
 const VARIANTS: &str = "chronik-variants";
 
-/// `a -> b` means that a may depend on b. Everything that is not here is an error.
+/// Each crate, with the workspace crates that it may depend on. Any other such dependency is an error.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("chronik-types", &[]),
     (VARIANTS, &[]),
@@ -49,7 +49,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("chronik-iceberg", &[]),
     ("chronik-findings", &["chronik-types"]),
-    // No path to the server: it reads topics as a client.
+    // This crate must not depend on the server, because it reads topics as a client.
     (
         "chronik-tables",
         &[
@@ -154,7 +154,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-client",
         ],
     ),
-    // No path to the server: it reaches a node only through the admission of requests.
+    // This crate must not depend on the server, because it reaches a node only through request admission.
     (
         "chronik-console",
         &[
@@ -210,7 +210,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             VARIANTS,
         ],
     ),
-    // No path to the server: an edit to the server does not compile the commands.
+    // This crate must not depend on the server, so that a change to the server does not recompile the commands.
     (
         "chronik-cli",
         &[
@@ -253,7 +253,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-cli",
         ],
     ),
-    // Looks from outside: what it measures must not depend on what it links.
+    // This crate tests a node from outside, so that its measurements do not depend on the crates that it links.
     (
         "chronik-accept",
         &[
@@ -265,9 +265,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-testkit",
         ],
     ),
-    // xtask depends on it, and nothing starts before xtask is compiled.
+    // This crate has no workspace dependencies, because xtask depends on it and no task starts before xtask is
+    // compiled.
     ("chronik-testkit", &[]),
-    // The simulator looks inside: its invariants read the state of every layer.
+    // The simulator depends on many crates, because its invariants read the state of every layer.
     (
         "chronik-sim",
         &[
@@ -290,7 +291,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Dependencies that live in one place: (package, the crates that may name it).
+/// Third-party packages that only certain crates may use: (package, the crates that may depend on it).
 const CONFINED: &[(&str, &[&str])] = &[
     ("openraft", &["chronik-raft"]),
     ("turmoil", &["chronik-io", "chronik-sim"]),
@@ -300,7 +301,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("prost", &["chronik-console", "chronik-schema"]),
 ];
 
-/// Crates without tokio, files, sockets, clock or entropy, by manifest.
+/// Crates whose manifests must have no dependency for tokio, files, sockets, clocks or entropy.
 const PURE: &[&str] = &[
     VARIANTS,
     "chronik-types",
@@ -332,8 +333,8 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
-/// Only the simulation's manifest may turn on the broken variants: every other one names their crate
-/// in a form that enables no feature, and the crate has no default feature.
+/// Only the simulator's manifest may enable the broken variants. Every other manifest must name their crate in a form
+/// that enables no feature, and that crate must have no default feature.
 fn check_variants_are_off(file: &SourceFile) -> Vec<Finding> {
     const PLAIN: &[&str] = &[
         "chronik-variants.workspace = true",
@@ -388,7 +389,7 @@ fn check_manifest(manifest: &SourceFile) -> Vec<Finding> {
             .next()
             .unwrap_or_default()
             .trim();
-        // Test dependencies may point anywhere cargo allows.
+        // Dev-dependencies are not restricted.
         if !section.ends_with("dependencies")
             || section.contains("dev-")
             || dependency.is_empty()

@@ -56,7 +56,7 @@ fn anchors(page: &SourceFile) -> BTreeSet<String> {
     headings.map(anchor).collect()
 }
 
-/// The path from the root that a relative link on `page` names.
+/// Resolves a relative link on `page` to a path from the repository root.
 fn beside(page: &str, link: &str) -> String {
     let mut parts: Vec<_> = page.split('/').collect();
     parts.pop();

@@ -6,9 +6,9 @@ use super::{Finding, SourceFile};
 /// The modules of a crate. ARCHITECTURE.md has the same tables.
 struct Layers {
     sources: &'static str,
-    /// From the lowest level up. A module imports only from lower levels, never from its own.
+    /// The levels, lowest first. A module may import only from lower levels, never from its own level.
     levels: &'static [&'static str],
-    /// Modules, each with the lower ones that it still must not import.
+    /// Modules, each with the lower-level modules that it must nevertheless not import.
     excluded: &'static [(&'static str, &'static str)],
 }
 
@@ -179,8 +179,8 @@ fn check_file(file: &SourceFile) -> Vec<Finding> {
     findings
 }
 
-/// The first segment of every path that starts at the crate's root, with its position. `depth`
-/// times `super::` reaches the root too.
+/// Returns the first segment of every path that starts at the crate root, with its position. A prefix of `depth` times
+/// `super::` also reaches the root.
 fn imports(code: &str, depth: usize) -> Vec<(usize, &str)> {
     let mut found = Vec::new();
     for root in ["crate::".to_owned(), "super::".repeat(depth)] {
@@ -194,7 +194,7 @@ fn imports(code: &str, depth: usize) -> Vec<(usize, &str)> {
     found
 }
 
-/// `a` of `a::b`, and `a` and `c` of `{a::{b, x}, c}`.
+/// Returns `a` for `a::b`, and `a` and `c` for `{a::{b, x}, c}`.
 fn first_segments(path: &str) -> Vec<&str> {
     fn word(text: &str) -> &str {
         let text = text.trim_start();

@@ -1,13 +1,13 @@
-//! The rules about single files. Each names what to use instead.
+//! The rules that apply to single files. Each finding says what to use instead.
 
 use super::code::{code_only, product_code};
 use super::{Finding, SourceFile};
 
-/// Lines in a file: above the first it is listed, above the second it fails.
+/// The limits on a file's length: tidy prints a note above `LINES_LISTED`, and fails above `LINES_MAX`.
 const LINES_LISTED: usize = 800;
 const LINES_MAX: usize = 1000;
 
-/// The crates that are linked into the simulation, where everything has to repeat.
+/// The crates that are linked into the simulation, where everything must be deterministic.
 const SIMULATED: &[&str] = &[
     "chronik-types",
     "chronik-variants",
@@ -31,9 +31,8 @@ const SIMULATED: &[&str] = &[
     "chronik-sim",
 ];
 
-/// Code that product crates must not contain: (text, crates that may, what to use instead).
-/// The command line of `chronik`, acceptance runs and tests are exempt from the ones about the
-/// outside world.
+/// Code that product crates must not contain: (text, exempt crates, what to use instead). The command line of
+/// `chronik`, the acceptance runs and tests are exempt from the bans on direct I/O and clocks in `BANNED_OUTSIDE`.
 const BANNED_CODE: &[(&str, &[&str], &str)] = &[
     (
         "openraft",
@@ -65,10 +64,10 @@ const BANNED_OUTSIDE: &[(&str, &str)] = &[
 
 const ENVIRONMENT: &[&str] = &["env::var", "env::vars", "env::set_var", "env::remove_var"];
 
-/// Words that a finished text does not contain, with their neighbours checked.
+/// Markers of unfinished work. They are matched only as whole words.
 const BANNED_WORDS: &[&str] = &["FIXME", "XXX", "TODO", "CRITICAL"];
 
-/// Places outside the repository. Split, so that this file does not name them.
+/// Paths outside the repository. The strings are split, so that this file does not violate its own rule.
 const OUTSIDE: &[&str] = &[concat!("/wo", "rk/"), concat!("../sha", "red")];
 
 pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
@@ -102,10 +101,10 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
-/// The pages that say which test shows a promise.
+/// The pages that name the test for each guarantee.
 const TEST_PAGES: &[&str] = &["docs/invariants.md", "docs/scenarios.md"];
 
-/// Every test that a page of promises names exists: a Rust function, or a client test.
+/// Checks that every test named on these pages exists, as a Rust function or as a client test.
 fn pages_name_real_tests(files: &[SourceFile]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let clients = || {
@@ -120,7 +119,8 @@ fn pages_name_real_tests(files: &[SourceFile]) -> Vec<Finding> {
         for (index, line) in page.text.lines().enumerate() {
             for name in line.split('`').skip(1).step_by(2) {
                 let exists = if is_client_test(name) {
-                    // A test with one run per codec and the like is registered without its last part.
+                    // A parameterised test, such as one that runs once per codec, is registered without the last part
+                    // of its name.
                     let family = name.rsplit_once('.').map_or(name, |(family, _)| family);
                     let registered =
                         |f: &SourceFile, name| f.text.contains(&format!("@test(\"{name}\""));
@@ -146,7 +146,7 @@ fn pages_name_real_tests(files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
-/// A sentence in snake case.
+/// Whether `name` looks like the name of a Rust test: at least four words in snake case.
 fn is_test_name(name: &str) -> bool {
     let word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     name.chars().all(word) && name.matches('_').count() >= 3
@@ -157,7 +157,7 @@ fn is_client_test(name: &str) -> bool {
     suites.iter().any(|suite| name.starts_with(suite))
 }
 
-/// Files that are long enough to ask whether they are two.
+/// Returns a note for each file that is long enough to consider splitting it.
 pub(super) fn long_files(files: &[SourceFile]) -> Vec<Finding> {
     let lines = |file: &SourceFile| file.text.lines().count();
     let long = |file: &&SourceFile| {
@@ -187,7 +187,7 @@ impl Check<'_> {
         });
     }
 
-    /// A finding for every line of `text` that the test accepts.
+    /// Adds a finding for every line of `text` that matches `test`.
     fn find_lines(&mut self, text: &str, test: impl Fn(&str) -> bool, what: &str) {
         for (index, line) in text.lines().enumerate() {
             if test(line) {
@@ -277,7 +277,8 @@ impl Check<'_> {
     }
 
     fn leaves_the_world_to_the_seam(&mut self) {
-        // The benchmark, the acceptance runs and the test kit are about real processes, files and times.
+        // The benchmark, the acceptance runs and the test kit are exempt, because they work with real processes, files
+        // and clocks.
         let exempt = [
             "chronik-io",
             "chronik",
@@ -371,7 +372,7 @@ impl Check<'_> {
         }
         let code = product_code(&self.file.text);
         for text in ENVIRONMENT {
-            // `env::vars` begins with `env::var`: one finding a line is enough.
+            // `env::vars` begins with `env::var`, so a line can match several patterns. One finding per line is enough.
             let read = |line: &str| has_word(line, text) || line.contains("env::var_os");
             self.find_lines(
                 &code,
@@ -387,13 +388,13 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// Whether the text stands in the line and does not go on a word.
+/// Whether `text` occurs in the line at the start of a word.
 fn starts_word(line: &str, text: &str) -> bool {
     line.match_indices(text)
         .any(|(at, _)| !line[..at].ends_with(is_word))
 }
 
-/// Whether the text stands in the line as a word of its own.
+/// Whether `text` occurs in the line as a whole word.
 fn has_word(line: &str, text: &str) -> bool {
     line.match_indices(text).any(|(at, _)| {
         !line[..at].ends_with(is_word) && !line[at + text.len()..].starts_with(is_word)

@@ -1,8 +1,8 @@
-//! Each rule on the smallest file that breaks it, and on one beside it that does not.
+//! Tests each rule on the smallest file that violates it, and on a similar file that does not.
 
 use super::{SourceFile, check_files};
 
-/// What tidy says about one file.
+/// Returns tidy's findings for one file.
 fn tidy(path: &str, text: &str) -> Vec<String> {
     let file = SourceFile {
         path: path.to_owned(),

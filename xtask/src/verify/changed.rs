@@ -1,8 +1,8 @@
 //! The stages of `verify --quick` that build, run and lint the tests of the crates with changed files.
 //!
-//! They build through `cargo t`, which shares every unit with the gate. That alias also selects `chronik`
-//! and `xtask`, so the test targets are named one by one.
-//! Absent: doc tests, and the crates that only depend on a changed one.
+//! These stages build through `cargo t`, which shares all compiled units with a plain `verify`. That alias also selects
+//! `chronik` and `xtask`, so the test targets are named one by one. Absent: doc tests, and the crates that only depend
+//! on a changed crate.
 
 use super::messages;
 use super::stages::{Run, all, append, for_tests, sim, sim_tests};
@@ -37,7 +37,7 @@ pub(super) fn clippy(run: &Run) -> Result<(), String> {
 /// The tests of the changed packages.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Changed {
-    /// Cargo's options that select the packages and their test targets, apart from the simulator's.
+    /// The cargo options that select the changed packages and their test targets, except for the simulator.
     options: BTreeSet<String>,
     has_simulator: bool,
 }
@@ -78,7 +78,7 @@ impl Changed {
         !self.options.is_empty()
     }
 
-    /// `cargo t` on the tests outside the simulator.
+    /// Returns the `cargo t` command for the tests outside the simulator.
     fn cargo(&self, mode: &str) -> Command {
         let mut test = cargo(["t", "--locked", mode]);
         test.args(&self.options);
@@ -86,7 +86,7 @@ impl Changed {
     }
 }
 
-/// The option that selects a target of `cargo metadata`, if it has tests.
+/// Returns the cargo option that selects a target from `cargo metadata`, or `None` if the target has no tests.
 fn test_option(target: &Value) -> Option<String> {
     let name = target["name"].as_str().filter(|_| target["test"] == true)?;
     Some(match target["kind"][0].as_str()? {

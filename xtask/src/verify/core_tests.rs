@@ -1,7 +1,7 @@
 //! The stages of `cargo xtask test`: the tests of the core, and each main feature once on real processes.
 //!
-//! They link the libraries that `cargo b` has built, and need neither root nor another program.
-//! Absent: most unit tests, which would compile their crates a second time. The gate runs them.
+//! The tests link the libraries that `cargo b` has built, and need neither root nor other programs. Absent: most unit
+//! tests, which would compile their crates a second time. `cargo xtask verify` runs those.
 
 use std::process::Command;
 
@@ -97,7 +97,7 @@ fn features(run: &Run) -> Result<(), String> {
     run.cargo(tests(&[END_TO_END, &["--"], FEATURES].concat()))
 }
 
-/// The names of the tests that these stages run, except those that another test binary has too.
+/// Returns the names of the tests that these stages run, except for names that also occur in another test binary.
 pub(super) fn names() -> Result<Vec<String>, String> {
     let mut own = String::new();
     for (selection, filters) in [

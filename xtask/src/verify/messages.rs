@@ -1,4 +1,5 @@
-//! Checks on cargo's JSON messages about a build: it has no warning, and other commands share it.
+//! Checks cargo's JSON messages about a build: that the build has no warnings, and that other commands reuse its
+//! artifacts.
 //!
 //! Cargo stores each crate's diagnostics and prints them again when the crate is up to date, so reading
 //! the messages compiles nothing. They include clippy's (see [`crate::process::with_clippy`]).
@@ -9,7 +10,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// The messages of a cargo command.
+/// Runs a cargo command, and returns its JSON messages.
 fn of(mut cargo: Command) -> Result<Vec<Value>, String> {
     let text = output(cargo.arg("--message-format=json"))?;
     let messages = text.lines().map(serde_json::from_str);
@@ -20,10 +21,10 @@ pub(super) fn forbid_warnings(
     run: &Run,
     build: impl Fn() -> Result<Command, String>,
 ) -> Result<(), String> {
-    // With a deadline, and with its errors in the log.
+    // This first run builds with a deadline and writes errors to the log. The second run only reads the messages.
     run.cargo(build()?)?;
     let messages = of(build()?)?;
-    // A library and its unit tests report the same warning.
+    // The set removes duplicates, because a library and its unit tests report the same warning.
     let warnings: BTreeSet<_> = messages.iter().filter_map(warning).collect();
     for text in &warnings {
         append(&run.log, text)?;
@@ -34,7 +35,7 @@ pub(super) fn forbid_warnings(
     }
 }
 
-/// Builds, and fails if one of the other commands needs a unit that this build does not have.
+/// Runs `build`, and fails if one of the `others` needs a compilation unit that this build has not produced.
 pub(super) fn build_shared(
     run: &Run,
     build: impl Fn() -> Command,
@@ -56,15 +57,15 @@ pub(super) fn build_shared(
     Ok(())
 }
 
-/// The text of the warning, if the message is one.
+/// Returns the text of the message if it is a warning.
 fn warning(message: &Value) -> Option<&str> {
     let diagnostic = &message["message"];
     let text = diagnostic["rendered"].as_str()?;
     (diagnostic["level"] == "warning").then_some(text)
 }
 
-/// The names of the targets that `needed` has in another form than `built`. The name of a unit's file in
-/// `deps` has a hash of its features, flags and dependencies.
+/// Returns the names of the targets that `needed` compiles differently from `built`. File names are compared, because
+/// the name of a unit's file in `deps` contains a hash of its features, flags and dependencies.
 fn extra_units<'a>(built: &[Value], needed: &'a [Value]) -> BTreeSet<&'a str> {
     let built: BTreeSet<_> = built.iter().flat_map(files).collect();
     let units = needed

@@ -13,15 +13,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// One row of the table.
+/// One stage, as a row of a stage table.
 pub(super) struct Stage {
     pub(super) name: &'static str,
     pub(super) about: &'static str,
-    /// The stages that it waits for, where they run too. All stand above it in the table.
+    /// The stages that this stage waits for, if they are selected too. They all come earlier in the table.
     pub(super) after: &'static [&'static str],
-    /// Whether it runs only with `--full` or `--seeds`, or when it is named.
+    /// Whether the stage runs only with `--full` or `--seeds`, or when `--only` names it.
     pub(super) is_long: bool,
-    /// For each of its commands.
+    /// The deadline for each command of the stage.
     pub(super) minutes_max: u64,
     pub(super) run: fn(&Run) -> Result<(), String>,
 }
@@ -44,17 +44,18 @@ const TIDY: Stage = Stage {
     run: |run| tidy_logged(&run.log),
 };
 
-/// A cold build of the simulator gets the CPU only after that of the node.
+/// The deadline for builds. It is long, because a cold build of the simulator gets the CPU only after the node's build.
 pub(super) const BUILD_MINUTES_MAX: u64 = 45;
 
-/// With `--full` the long client tests run too, and [`clients::ALL_DRIVERS_MAX`] applies instead.
+/// The deadline for the client suites. With `--full` the long client tests run too, and [`clients::ALL_DRIVERS_MAX`]
+/// applies instead.
 const CLIENTS_MINUTES_MAX: u64 = 20;
 
-/// Downloads overlap the builds. No build runs beside the process tests: they use session timeouts of
-/// two seconds, which a sync behind a linker's writes can exceed. The simulation writes
-/// little, and takes at low priority the CPU time that those tests leave. Then the client suites run,
-/// and after them the chaos run, whose clients can starve the controller of another cluster on two cores.
-/// Timed runs come last, on a quiet machine.
+/// The stages of `verify`. Downloads overlap the builds. No build runs at the same time as the process tests, because
+/// they use session timeouts of two seconds, and a sync that queues behind a linker's writes can take longer. The
+/// simulation writes little, so it runs at low priority on the CPU time that those tests leave. The client suites run
+/// next. The chaos run follows them, because on two cores its clients can starve the controller of another cluster.
+/// Timed runs come last, on an otherwise idle machine.
 pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "setup",
@@ -160,7 +161,7 @@ pub(super) const STAGES: &[Stage] = &[
         about: "simulation tests",
         after: &["build", "simbuild"],
         is_long: false,
-        // It gets the CPU time that all other stages leave.
+        // The deadline is long, because the stage gets only the CPU time that all other stages leave.
         minutes_max: 45,
         run: sim,
     },
@@ -203,7 +204,7 @@ pub(super) const STAGES: &[Stage] = &[
         about: "further seeds of every simulation scenario",
         after: &["soakbuild"],
         is_long: true,
-        // It runs at the lowest priority, beside the chaos runs.
+        // The deadline is long, because the stage runs at the lowest priority, in parallel with the chaos runs.
         minutes_max: 180,
         run: |run| soak(run, &["--seeds", "31..130"]),
     },
@@ -303,7 +304,7 @@ pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "measure",
         about: "the scripts in tests/measure work, with small counts",
-        // The client tests install MinIO.
+        // The scripts need MinIO, which the client tests install.
         after: &["setup", "build", "cluster", "clients", "fuzz"],
         is_long: true,
         minutes_max: 5,
@@ -385,7 +386,7 @@ pub(super) const QUICK: &[Stage] = &[
     },
 ];
 
-/// What a stage works with.
+/// The log, the deadline and the options of a running stage.
 pub(super) struct Run {
     pub(super) log: PathBuf,
     pub(super) deadline: Duration,
@@ -402,7 +403,8 @@ impl Run {
         run_logged(&mut command, &self.log, self.deadline)
     }
 
-    /// A stage inside this process: its reason goes to the log like any other's.
+    /// Handles the result of a stage that runs inside this process: an error is written to the log, as for any other
+    /// stage.
     fn note(&self, result: Result<(), String>) -> Result<(), String> {
         if let Err(reason) = &result {
             append(&self.log, reason)?;
@@ -436,7 +438,7 @@ fn simbuild(run: &Run) -> Result<(), String> {
     messages::build_shared(run, || sim_tests("--no-run"), &[&simulator])
 }
 
-/// A cargo command on the tests of the program around librdkafka.
+/// Returns a cargo command for the tests of the program in `tests/clients/rdkafka`.
 fn rdkafka_tests(mode: &str) -> Result<Command, String> {
     let mut command = rdkafka::cargo_without_c("test")?;
     command.arg(mode);
@@ -447,8 +449,8 @@ fn rdkafka_build() -> Result<Command, String> {
     rdkafka_tests("--no-run")
 }
 
-/// A command that compiles beside the tests. Cargo locks the folder that it builds in, so these
-/// commands share the simulator's profile and leave the tests' folder alone.
+/// Returns a command that can compile while the tests run. Cargo locks the folder that it builds in, so the command
+/// uses the simulator's profile instead of the tests' folder.
 fn beside_tests(subcommand: &str, packages: &[&str]) -> Command {
     let mut command = cargo_in_background([subcommand, "--locked", "--profile", "sim"]);
     command.args(packages);
@@ -481,7 +483,8 @@ fn soak(run: &Run, args: &[&str]) -> Result<(), String> {
     run.cargo(simulator)
 }
 
-/// The builds have run clippy, except on the code that the simulator's feature adds to other crates.
+/// Fails on any warning. The builds have already run clippy, except on the code that the simulator's feature adds to
+/// other crates.
 fn clippy(run: &Run) -> Result<(), String> {
     let mut featured = beside_tests("clippy", &["-p", "chronik-io", "-p", "chronik-variants"]);
     featured.args(["--features=sim", "--all-targets", "--", "-D", "warnings"]);
@@ -508,7 +511,8 @@ fn lint(run: &Run) -> Result<(), String> {
             None => skip("ruff"),
         },
     };
-    // `go vet` compiles a program's libraries, and the gate needs these for nothing else.
+    // `franzregistry` is vetted only with `--full`, because `go vet` compiles a program's libraries and a plain
+    // `verify` has no other use for them.
     let mut go = lint::files(".go");
     go.retain(|file| run.is_full || !file.contains("/franzregistry/"));
     let go = match go {
@@ -545,12 +549,13 @@ fn browser(run: &Run) -> Result<(), String> {
     }
 }
 
-/// Property tests draw the same cases every time: what turns a change red must be the change. Run
-/// by hand, `cargo t` draws new ones.
+/// Sets up a test command. Property tests get a fixed seed, so that a failure is caused by the change and not by a new
+/// random case. A manual `cargo t` draws new cases.
 pub(super) fn for_tests(mut command: Command) -> Command {
     command.env("PROPTEST_RNG_SEED", "1");
     if std::env::var_os("RUST_TEST_THREADS").is_none() {
-        // The process tests wait for most of their time.
+        // The tests get one more thread than there are cores, because the process tests spend most of their time
+        // waiting.
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         command.env("RUST_TEST_THREADS", (cores + 1).to_string());
     }
@@ -583,7 +588,7 @@ fn slow(run: &Run) -> Result<(), String> {
     all([
         run.cargo(tests),
         clients(run, true, Tier::Slow),
-        // With `--full`, the stage `clients` has these.
+        // With `--full`, the `clients` stage already runs the slow single-node tests.
         if run.is_full {
             Ok(())
         } else {
@@ -636,7 +641,7 @@ fn measure(run: &Run) -> Result<(), String> {
     }))
 }
 
-/// Runs the tests that depend on the filesystem with their own volumes, and their temporary directories, on XFS.
+/// Runs the tests that depend on the filesystem, with their own volumes and their temporary directories on XFS.
 fn xfs(run: &Run) -> Result<(), String> {
     const TESTS: [&str; 10] = [
         "disk::",
@@ -680,7 +685,7 @@ fn clients(run: &Run, cluster: bool, tier: Tier) -> Result<(), String> {
         broker: Broker::started(run.against_kafka, cluster),
         only: Vec::new(),
         record: false,
-        // The others have just run against three nodes.
+        // The other tests have just run against three nodes.
         single_node_only: !cluster && !run.is_full,
         is_short: !run.is_full,
         tier,
@@ -698,7 +703,7 @@ fn chaos(run: &Run) -> Result<(), String> {
     })
 }
 
-/// Runs a chaos stage, or skips it by name where its clients are missing.
+/// Runs a chaos stage. Outside CI, logs it as skipped if its clients are missing.
 fn with_clients(run: &Run, stage: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
     match chaos::clients() {
         Err(missing) if !in_ci() => append(&run.log, &format!("skipped suite chaos: {missing}")),
@@ -738,7 +743,7 @@ fn tidy_logged(log: &Path) -> Result<(), String> {
     report.verdict()
 }
 
-/// All failures, not only the first.
+/// Combines results into one that reports all failures, not only the first.
 pub(super) fn all(results: impl IntoIterator<Item = Result<(), String>>) -> Result<(), String> {
     let failures: Vec<String> = results.into_iter().filter_map(Result::err).collect();
     if failures.is_empty() {

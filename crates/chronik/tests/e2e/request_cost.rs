@@ -1,4 +1,5 @@
-//! What pipelined produce requests cost a node, by counts.
+//! The system calls and context switches that pipelined produce requests cost a node. The tests count them and measure
+//! no time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,7 +16,8 @@ use crate::wire;
 const IN_FLIGHT: usize = 5;
 const ROUNDS: usize = 400;
 
-/// Sends requests of 4 KiB, five at a time, and returns the increase of `count` per request.
+/// Sends produce requests of 4 KiB, five at a time, and returns the average increase of each counter in `count` per
+/// request.
 fn cost<const N: usize>(node: &Node, count: impl Fn() -> [usize; N]) -> [f64; N] {
     node.run("topic create t --partitions 1", "");
     let request = wire::produce_request("t", 0, wire::batch(Codec::None, &[7; 4000]));
@@ -54,13 +56,13 @@ fn pipelined_requests_share_their_reads_and_syncs() {
     let dir = data_dir();
     let trace = dir.path().join("trace");
     let mut launcher = Launcher::new(BINARY, dir.path().join("data"));
-    // With -D the node, not strace, is the child that gets our signals.
+    // With -D the node, not strace, is the child process that receives the test's signals.
     launcher.wrapper(["strace", "-Df", &format!("--output={}", trace.display())]);
     let node = Node(launcher.start().unwrap());
     let count = || {
         let text = std::fs::read_to_string(&trace).unwrap();
         let count = |call| text.matches(&format!(" {call}(")).count();
-        // Timers add other calls with the time that the test takes.
+        // Only these system calls are counted, because timers cause others in proportion to the test's duration.
         let writes = ["pwritev", "writev", "sendto"].map(count).iter().sum();
         [count("recvfrom"), count("fdatasync"), writes]
     };
@@ -75,7 +77,7 @@ fn pipelined_requests_share_their_reads_and_syncs() {
 fn pipelined_requests_share_their_context_switches() {
     let dir = data_dir();
     let node = Node::start(dir.path());
-    // A thread that ends keeps its last count.
+    // The counts are kept per thread, so that a thread that has exited still contributes its last count.
     let threads = RefCell::new(BTreeMap::new());
     let count = || {
         for thread in std::fs::read_dir(format!("/proc/{}/task", node.pid()))

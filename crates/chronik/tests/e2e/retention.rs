@@ -1,4 +1,5 @@
-//! What retention takes, and what `topic describe` says of it before; what clients delete.
+//! Retention and DeleteRecords: which records are deleted, how `topic describe` announces a deletion, and how it is
+//! logged.
 
 use std::process::Command;
 
@@ -20,7 +21,7 @@ fn describe(node: &Node) -> serde_json::Value {
     topics[0]["partitions"][0].clone()
 }
 
-/// As with Kafka: a topic that nobody writes to any more ends up empty.
+/// As in Kafka, an idle topic eventually becomes empty.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiet_topic_loses_its_last_records_and_says_so_before() {
     let dir = data_dir();
@@ -72,7 +73,7 @@ async fn the_log_tells_once_and_in_one_line_who_deleted_records_of_which_topics(
         }
     }
     let request = delete_request(&[("a", 0), ("b", 0)], 30_000);
-    // The second time there is nothing to delete.
+    // The second request has nothing to delete.
     for _ in 0..2 {
         let response = connection.call(&request, 2).await.unwrap();
         assert_eq!(deleted(&response), [(0, 1); 2]);

@@ -1,5 +1,6 @@
-//! The data directories of earlier releases: this node starts on each, and its clients read what
-//! they read then. The scripts in `tests/samples` make a sample; an existing one is never made again.
+//! Compatibility with the data directories of earlier releases: the current node starts on each sample, and clients
+//! read the same data as with that release. The scripts in `tests/samples` create the samples. An existing sample is
+//! never regenerated.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -29,7 +30,7 @@ fn run(program: &str, arguments: &[&str], node: Option<&Node>) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// What a client reads, in an order of its own.
+/// Consumes the whole topic and returns its records as sorted JSON lines.
 fn read(node: &Node, topic: &str) -> Vec<String> {
     let chronik = env!("CARGO_BIN_EXE_chronik");
     let arguments = ["consume", topic, "--from-beginning", "--json"];
@@ -53,7 +54,7 @@ pub(crate) fn unpack(name: &str) -> TempDir {
 fn a_directory_of_disk_format_1_is_read_and_written_on() {
     let dir = unpack("format-1.tar.gz");
     let data = dir.path().join("data");
-    // The records are of the day the sample was made.
+    // Retention is disabled, because the records have timestamps from the day the sample was created.
     let settings = dir.path().join("chronik.toml");
     std::fs::write(&settings, "\"log.retention.ms\" = -1\n").unwrap();
     let start = || Node::start_with(&data, &["--config", settings.to_str().unwrap()]);
@@ -74,7 +75,7 @@ fn a_directory_of_disk_format_1_is_read_and_written_on() {
     let node = start();
     assert_eq!(read(&node, "memory").len(), 51);
 
-    // The sample's feature level is older than transactions.
+    // The sample's feature level predates transactions.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let init = || {
         runtime.block_on(async {
@@ -89,7 +90,7 @@ fn a_directory_of_disk_format_1_is_read_and_written_on() {
     assert_eq!(init().unwrap(), TransactionVersion::V2);
 }
 
-/// A node on the sample of `make_secured.py`, which is unpacked in `dir`.
+/// A node that runs on the sample created by `make_secured.py`, which is unpacked in `dir`.
 struct Secured<'a> {
     node: Node,
     dir: &'a Path,
@@ -106,7 +107,7 @@ impl<'a> Secured<'a> {
         Self { node, dir }
     }
 
-    /// Runs a command with the user's password, unless `line` has another login.
+    /// Runs a command with the user's name and password, unless `line` specifies other credentials.
     fn try_as(&self, user: &str, line: &str) -> Output {
         let mut command = Command::new(BINARY);
         command.args(line.split(' ')).current_dir(self.dir);
@@ -116,7 +117,7 @@ impl<'a> Secured<'a> {
         command.output().unwrap()
     }
 
-    /// The lines of JSON that a command prints.
+    /// Runs a command with `--json`, and returns the printed JSON values as an array.
     #[track_caller]
     fn json_as(&self, user: &str, line: &str) -> Value {
         let output = self.try_as(user, &format!("{line} --json"));
@@ -150,7 +151,8 @@ fn a_directory_of_release_0_1_0_keeps_its_users_acls_quotas_and_transactions() {
     let expected: Value = serde_json::from_str(&expected).unwrap();
     let secured = Secured::start(dir.path());
 
-    // The open transaction has timed out, unless this machine's clock is behind the sample's date.
+    // The sample's open transaction has normally timed out. It is aborted explicitly in case this machine's clock is
+    // behind the sample's date.
     secured.try_as("alice", "txn abort ledger-open --yes");
     let read = secured.json_as(
         "alice",
@@ -161,7 +163,7 @@ fn a_directory_of_release_0_1_0_keeps_its_users_acls_quotas_and_transactions() {
         let now = secured.json_as("admin", line);
         assert!(is_unchanged(then, &now), "{line}: {then} became {now}");
     }
-    // The open transaction had the offset 4.
+    // The aborted transaction had offset 4 pending for the group, which must not be committed.
     let group = secured.json_as("alice", "group describe billing");
     assert_eq!(group[0]["partitions"][0]["offset"], 3, "{group}");
 
@@ -182,7 +184,8 @@ fn a_directory_of_release_0_1_0_keeps_its_users_acls_quotas_and_transactions() {
     assert_eq!(read.as_array().unwrap().len(), 9, "{read}");
 }
 
-/// The values of a topic's committed records. The read fails unless Java's consumer and librdkafka would agree.
+/// Returns the values of a topic's committed records. The read fails if the Java consumer and librdkafka would not
+/// return the same records.
 async fn committed_values(node: &Node, topic: &str) -> Value {
     let client = Client::connect(from_ref(&node.kafka)).await.unwrap();
     let range = PartitionRange {
@@ -257,7 +260,7 @@ fn a_directory_of_release_0_2_0_keeps_its_groups_of_each_type_and_its_schemas() 
     let expected = std::fs::read_to_string(path("expected.json")).unwrap();
     let expected: Value = serde_json::from_str(&expected).unwrap();
 
-    // The second start reads what the first has recovered.
+    // The node starts twice, so that the second start reads the state that the first one recovered.
     let mut node = start();
     for _ in 0..2 {
         for (line, then) in expected.as_object().unwrap() {
@@ -269,7 +272,7 @@ fn a_directory_of_release_0_2_0_keeps_its_groups_of_each_type_and_its_schemas() 
         node = start();
     }
 
-    // The sample's member had released two jobs, and finished the others.
+    // In the sample, a share group member released two jobs, and accepted or rejected the others.
     node.run("produce jobs", "job-6\n");
     let jobs = node.run(
         "consume jobs --share-group share --count 3 --timeout 60s",
@@ -280,7 +283,7 @@ fn a_directory_of_release_0_2_0_keeps_its_groups_of_each_type_and_its_schemas() 
     let (code, refusal) = node.command(&["produce", "orders", "--file", &settings]);
     assert_eq!(code, Some(1), "{refusal}");
     assert!(refusal.contains("schema id"), "{refusal}");
-    // The id 6 was deleted permanently.
+    // Schema id 6 was deleted permanently, and must not be reused.
     let registered = json(&node, "schema register new - --type avro", r#""int""#);
     assert_eq!(registered[0]["id"], 7, "{registered}");
 }

@@ -1,4 +1,5 @@
-//! SASL logins on the wire: SCRAM and PLAIN, the first admin, sessions, and what stays secret.
+//! SASL logins at the protocol level: SCRAM and PLAIN, the first admin user, session expiry, and that no secret appears
+//! in any output.
 
 mod certificates;
 mod client;
@@ -77,7 +78,7 @@ fn count(node: &Node, selector: &str) -> u64 {
     node.metrics().unwrap().sum(selector).unwrap()
 }
 
-/// Stops the node, and checks its metrics and its log at debug level.
+/// Stops the node, and asserts that neither its metrics nor its debug log contain any of the secrets.
 #[track_caller]
 fn assert_shows_none_of(node: Node, secrets: &[&str]) {
     let (metrics, log) = (node.get("/metrics").unwrap().text, node.log.clone());

@@ -20,7 +20,7 @@ fn order(fields: &[&str]) -> String {
     )
 }
 
-/// A node whose registry the commands find by themselves.
+/// A node with a schema registry that the commands discover without a URL option.
 struct Site {
     node: Node,
     dir: tempfile::TempDir,
@@ -217,7 +217,7 @@ fn a_registry_is_named_by_a_flag_a_file_or_a_profile_and_is_never_guessed() {
 #[test]
 fn the_registry_of_another_cluster_at_the_advertised_address_is_refused() {
     let (site, dir) = (Site::start(), data_dir());
-    // As in a container, the second node has an address of its own, and only its Kafka port is forwarded.
+    // As in a container, the second node has its own address, and only its Kafka port is forwarded.
     let (kafka, port) = (Reserved::new().unwrap(), site.port.address.port());
     let own = format!("127.0.0.2:{}", kafka.address.port());
     let forwarder = std::net::TcpListener::bind(kafka.address).unwrap();

@@ -1,4 +1,4 @@
-//! The commands against a node with a plaintext, a SASL_SSL and a mutual TLS listener, and with ACLs.
+//! Runs the commands against a node with ACLs and three listeners: plaintext, SASL_SSL and mutual TLS.
 
 mod administration;
 mod connecting;
@@ -15,7 +15,7 @@ use chronik_testkit::Launcher;
 
 use crate::node::{BINARY, Node, Reserved, data_dir};
 
-/// Every password and token of these tests begins with this, and no output may contain it.
+/// Every password and token in these tests begins with this prefix, and no output may contain it.
 const SECRET: &str = "s3cret";
 
 const SETTINGS: &str = "
@@ -30,9 +30,10 @@ group.initial.rebalance.delay.ms=0
 offsets.topic.num.partitions=1
 ";
 
-/// In a command line, `@OPEN`, `@SASL` and `@MTLS` stand for the listeners, and `@DOWN` for a closed port.
+/// A secured node. In a command line, `@OPEN`, `@SASL` and `@MTLS` stand for the addresses of its listeners, and
+/// `@DOWN` for a closed port.
 struct Secured {
-    /// The lock lets threads share this.
+    /// The mutex allows several threads to share a `Secured`.
     node: Option<Mutex<Node>>,
     dir: tempfile::TempDir,
     ports: [(&'static str, Reserved); 4],
@@ -82,7 +83,7 @@ impl Secured {
         std::fs::read_to_string(self.dir.path().join(file)).unwrap()
     }
 
-    /// Runs a command line, which may begin with variables; returns its exit code and output.
+    /// Runs a command line, which may begin with environment variables. Returns its exit code and output.
     fn run(&self, line: &str) -> (i32, String) {
         let line = self.expand(line);
         let mut words = line.split_whitespace().peekable();
@@ -108,7 +109,8 @@ impl Secured {
         text
     }
 
-    /// Runs each line with these options; returns the lines with their output and failing exit codes.
+    /// Runs each command line with these options. Returns a transcript of each line, its output, and its exit code if
+    /// it failed.
     fn transcript(&self, options: &str, lines: &[&str]) -> String {
         let entry = |line: &&str| match self.run(&format!("{line} {options}")) {
             (0, text) => format!("$ {line}\n{text}"),

@@ -1,4 +1,4 @@
-//! A node lacks file descriptors, or cannot rename its directories, and keeps running.
+//! A node keeps running when it runs out of file descriptors or cannot rename its directories.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +21,8 @@ fn start_with_descriptors(data: &Path, limit: usize, flags: &[&str]) -> Node {
     Node(launcher.start().unwrap())
 }
 
-/// Writes one record to each partition, with the timestamp of that many days ago. Returns how many were acknowledged.
+/// Writes one record to each partition, with a timestamp `days_ago` days in the past. Returns how many records were
+/// acknowledged.
 async fn backfill(connection: &Connection, partitions: i32, days_ago: i64) -> usize {
     let mut builder = BatchBuilder::new(Codec::None);
     builder
@@ -86,7 +87,7 @@ async fn a_time_without_any_descriptor_is_waited_out() {
     }
     limit("3");
     let writes = async {
-        // These begin no segment, and are enough for a checkpoint.
+        // These writes roll no new segment, and are large enough to trigger a checkpoint.
         for _ in 0..20 {
             acknowledged += backfill(&connection, 40, 8).await;
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
@@ -122,7 +123,7 @@ fn a_topic_from_a_container_image_is_deleted_and_created_again() {
     for dir in [&upper, &work, &merged] {
         std::fs::create_dir(dir).unwrap();
     }
-    // The mount ends with the node, whose namespace has it.
+    // The mount exists only in the node's mount namespace, so it disappears when the node exits.
     let options = format!(
         "lowerdir={},upperdir={},workdir={},redirect_dir=off",
         image.display(),

@@ -1,4 +1,4 @@
-//! A single node on a disk that loses files, ignores case, or counts its space oddly.
+//! A single node on a filesystem that loses files, ignores case, or accounts for space in an unusual way.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +9,7 @@ use crate::filesystem::{Filesystem, MIB, has_program};
 use crate::kcat;
 use crate::node::{BINARY, Node, data_dir};
 
-/// The files of a directory with this extension, in the order of their names.
+/// Returns the files of a directory that have this extension, sorted by name.
 pub(crate) fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(dir)
         .unwrap()
@@ -232,7 +232,7 @@ fn log_check_calls_nothing_corrupt_after_a_power_cut() {
     let node = with_records(&disk.data(), 2500);
     node.signal(Signal::STOP);
     node.until_still();
-    // Commits the names of the new files, and not their contents.
+    // Syncing the directory makes the names of the new files durable, but not their contents.
     std::fs::File::open(disk.data().join("t-0"))
         .unwrap()
         .sync_all()
@@ -268,7 +268,8 @@ fn two_topics_never_share_a_directory_where_the_filesystem_ignores_case() {
     let Some(disk) = Filesystem::exfat(test).filter(|_| kcat::is_installed(test)) else {
         return;
     };
-    // Both topics exist before the directory moves, as on a node whose controller has another filesystem.
+    // Both topics are created before the data directory is copied to this filesystem. That simulates a node whose
+    // controller runs on a different filesystem.
     let dir = data_dir();
     let node = with_records(dir.path(), 100);
     node.run("topic create T --partitions 1", "");

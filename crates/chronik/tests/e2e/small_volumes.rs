@@ -1,4 +1,4 @@
-//! Small volumes with default settings: filled by producers or by another program, then a crash.
+//! Small volumes with default settings. Producers or another program fill the volume, and then the node crashes.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn connect(node: &Node) -> Connection {
     Connection::connect(&node.kafka).await.unwrap()
 }
 
-/// Produces to `t` until the node refuses; returns the log end offset.
+/// Produces to `t` until the node rejects a batch because the disk is full. Returns the log end offset.
 async fn produce_until_full(connection: &Connection) -> i64 {
     let request = produce_request("t", 0, batch_of(1_000_000));
     let mut end = 0;
@@ -41,7 +41,7 @@ async fn produce_until_full(connection: &Connection) -> i64 {
     }
 }
 
-/// Retries as a producer does until the node has freed space.
+/// Retries a write, as a producer does, until the node has freed enough space to accept it.
 async fn produce_when_freed(connection: &Connection, topic: &str) {
     let retry = async {
         loop {
@@ -56,7 +56,7 @@ async fn produce_when_freed(connection: &Connection, topic: &str) {
     taken.expect("the node takes writes again");
 }
 
-/// Kills the node and starts it again; `t` still ends at `end`, and its last record is served.
+/// Kills and restarts the node. Checks that `t` still ends at `end`, and that its last record can be fetched.
 async fn crash(node: Node, disk: &Filesystem, end: i64, to_last_byte: bool) -> (Node, Connection) {
     node.kill();
     if to_last_byte {
@@ -148,7 +148,7 @@ pub(crate) fn keyed_batch(key: i64, value: Option<&[u8]>) -> Bytes {
     builder.build().unwrap()
 }
 
-/// Most of each segment stays, so the rewritten segment is nearly as large as the old one.
+/// Most records of each segment survive compaction, so the rewritten segment is nearly as large as the old one.
 #[tokio::test]
 async fn tombstones_and_compaction_free_a_full_volume_of_256_mib() {
     let Some(disk) = Filesystem::tmpfs("compaction on a full volume", 256 * MIB) else {
@@ -164,7 +164,8 @@ async fn tombstones_and_compaction_free_a_full_volume_of_256_mib() {
         let written = produce(&connection, "t", keyed_batch(key, Some(&value))).await;
         assert_eq!(written, Some((0, key)));
     }
-    // The space that the journal may still take would otherwise be free for the compaction.
+    // The disk is filled externally, because compaction could otherwise use the space that is left free for the journal
+    // to grow.
     disk.fill_but(12 * MIB);
     let is_full =
         async |records| produce(&connection, "t", records).await == Some((STORAGE_ERROR, -1));
@@ -188,7 +189,7 @@ async fn tombstones_and_compaction_free_a_full_volume_of_256_mib() {
     produce_when_freed(&connection, "other").await;
 }
 
-/// 80 kB of offsets for the 20 partitions of `t`.
+/// Builds an OffsetCommit request of 80 kB for the 20 partitions of `t`.
 fn large_commit(group: usize) -> m::OffsetCommitRequest {
     let partition = |partition_index| m::offset_commit_request::OffsetCommitRequestPartition {
         partition_index,
@@ -207,7 +208,7 @@ fn large_commit(group: usize) -> m::OffsetCommitRequest {
     }
 }
 
-/// No segment reaches its normal size, so nothing would be compacted.
+/// No segment of `__consumer_offsets` reaches its normal size here, so the normal rules would never compact it.
 #[tokio::test]
 async fn offset_commits_do_not_use_up_the_reserve_of_a_full_volume() {
     let Some(disk) = Filesystem::tmpfs("offset commits on a full volume", 256 * MIB) else {
@@ -224,7 +225,7 @@ async fn offset_commits_do_not_use_up_the_reserve_of_a_full_volume() {
     disk.fill_but(12 * MIB);
     let commits = async {
         for group in (0..8).cycle().take(160) {
-            // A refused batch has the node check its disk, as it does every 5 s by itself.
+            // A rejected batch makes the node check its free disk space at once. Otherwise it checks only every 5 s.
             while produce(&connection, "t", batch_of(1)).await != Some((STORAGE_ERROR, -1))
                 || disk.space().0 < 6 * MIB
             {

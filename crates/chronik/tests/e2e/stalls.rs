@@ -1,4 +1,4 @@
-//! A request that waits for too long is visible to an operator.
+//! A stalled request is visible to the operator.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Start and stop as a person or a service manager sees them.
+//! Starting and stopping a node, as seen by a user or a service manager.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;

@@ -1,6 +1,6 @@
-//! Iceberg tables on one node: what is refused, who may do what, a full store, and a restore.
+//! Iceberg tables on one node: rejected settings, permissions, a full store, and a restore.
 //!
-//! The client tests `tables.*` have the main path, with three nodes and the engines that read the files.
+//! The client tests `tables.*` cover the main path, with three nodes and the query engines that read the files.
 
 mod erasure;
 mod guard;
@@ -38,7 +38,7 @@ fn assert_refused(ended: &Ended, cause: &str) {
     );
 }
 
-/// The only table, once it has all records.
+/// Waits until the only table has all records, and returns its status.
 #[track_caller]
 fn caught_up(node: &Node) -> Value {
     attempt(node, "table status --wait 60s --json").json(0)["tables"][0].take()

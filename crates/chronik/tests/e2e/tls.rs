@@ -18,9 +18,9 @@ use tokio_rustls::client::TlsStream;
 use crate::node::{BINARY, Node, data_dir, field};
 use crate::wire::{batch, create_topic, produce, read_all};
 
-/// The key store that `chronik tls init` makes by default.
+/// The key store that `chronik tls init` creates by default.
 pub(crate) const NODE: &str = "node-localhost.pem";
-/// ApiVersions v0.
+/// An ApiVersions v0 request.
 const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
 
 fn run(args: &[&str]) -> (Option<i32>, String) {
@@ -37,7 +37,7 @@ pub(crate) fn init(dir: &Path, name: &str, more: &[&str]) -> PathBuf {
     pki
 }
 
-/// Replaces a file in one step with the contents of others.
+/// Atomically replaces `file` with the concatenated contents of `sources`.
 pub(crate) fn replace(file: &Path, sources: &[PathBuf]) {
     let contents = sources.iter().flat_map(|path| std::fs::read(path).unwrap());
     let next = file.with_extension("next");
@@ -45,7 +45,7 @@ pub(crate) fn replace(file: &Path, sources: &[PathBuf]) {
     std::fs::rename(next, file).unwrap();
 }
 
-/// A store that openssl or keytool has written.
+/// Returns the path of a sample key or trust store that openssl or keytool has written.
 fn sample(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../chronik-tls/tests/data")
@@ -101,7 +101,7 @@ async fn is_served(address: &str, settings: &TlsSettings) -> bool {
         .is_ok()
 }
 
-/// A Kafka connection whose bytes tokio-rustls carries to the node.
+/// Opens a Kafka connection to the node through a local TLS tunnel that uses tokio-rustls.
 async fn tunnel(address: &str, settings: &TlsSettings) -> Connection {
     let mut far = connect(address, settings).await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

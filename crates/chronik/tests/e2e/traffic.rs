@@ -1,4 +1,4 @@
-//! What `/metrics` tells of a topic.
+//! The per-topic metrics in `/metrics`.
 
 use chronik_client::{Client, Connection};
 use chronik_protocol::Codec;
@@ -6,7 +6,7 @@ use chronik_protocol::Codec;
 use crate::node::{Node, data_dir};
 use crate::wire::{batch, create_topic, produce, read_all};
 
-/// Records and bytes that were written to the topic `t`, bytes that were read of it, and its size.
+/// Returns the metrics of the topic `t`: records produced, bytes produced, bytes fetched, and size.
 fn told(node: &Node) -> [usize; 4] {
     [
         "produced_records_total",

@@ -48,7 +48,7 @@ impl Topic {
         }
     }
 
-    /// The topic of the same name in another cluster.
+    /// Returns the topic of the same name in another cluster.
     pub(crate) fn at(self, client: &Client) -> Self {
         let client = client.clone();
         Self { client, ..self }
@@ -74,7 +74,7 @@ impl Topic {
         }
     }
 
-    /// Checks that a `read_committed` consumer gets these values first on every partition.
+    /// Checks that these are the first values that a `read_committed` consumer reads from each partition.
     pub(crate) async fn assert_committed(&self, expected: &[&str]) {
         let ranges = (0..self.partitions).map(|id| PartitionRange {
             topic: self.name.clone(),
@@ -130,7 +130,8 @@ pub(crate) async fn until_state(client: &Client, transactional_id: &str, state: 
     reached.unwrap_or_else(|_| panic!("{transactional_id} did not reach {state}"));
 }
 
-/// In both protocols: commits and aborts records with offsets, and replaces a producer mid-transaction.
+/// With both transaction protocols, commits and aborts transactions that have records and offsets, and fences a
+/// producer in mid-transaction.
 pub(crate) async fn commit_abort_and_fence(client: &Client) {
     for protocol in PROTOCOLS {
         let name = format!("{protocol:?}");

@@ -25,7 +25,7 @@ fn assert_refused(ended: &Ended, code: i32, reason: &str) {
     );
 }
 
-/// The values up to the end of `orders` that an isolation level sees.
+/// Consumes `orders` to its end with these options, and returns the concatenated values.
 fn consume(node: &Node, dir: &Path, options: &str) -> String {
     let ended = run(node, dir, &format!("consume orders --format %v {options}"));
     assert_eq!(ended.code, Some(0), "{ended:#?}");
@@ -82,7 +82,8 @@ async fn an_operator_finds_the_transaction_that_holds_consumers_back_and_aborts_
     write(&mut producer, "c").await;
     assert_eq!(consume(&node, dir, COMMITTED), "a");
     assert_eq!(consume(&node, dir, "--from-beginning"), "abc");
-    // Between the last stable offset and the high watermark there is nothing to read yet.
+    // Offset 5 lies between the last stable offset and the high watermark, where a `read_committed` consumer cannot
+    // read yet.
     assert_eq!(
         consume(&node, dir, "--offset 5 --isolation-level read_committed"),
         ""
@@ -152,7 +153,7 @@ async fn an_operator_finds_the_transaction_that_holds_consumers_back_and_aborts_
     );
     let found = run(&node, dir, "txn find-hanging --all --json").json(0);
     assert_eq!(found, json!({"transactions": [], "unchecked": []}));
-    // The last offset is a marker now.
+    // The log now ends with a transaction marker.
     assert_eq!(consume(&node, dir, COMMITTED), "a");
     assert_eq!(consume(&node, dir, "--from-beginning"), "abc");
 }
@@ -193,7 +194,7 @@ async fn a_transaction_that_no_coordinator_has_is_found_and_aborted() {
     let (node, dir) = (Node::start(data.path()), dir.path());
     write(&mut producer(&node).await, "lost").await;
     assert_eq!(node.terminate(), Some(0));
-    // The same batch, of a producer id that was never assigned.
+    // Replaces the log with the same batch under a producer id that was never assigned.
     let stamp = ProducerStamp {
         producer_id: 777_777,
         producer_epoch: 0,

@@ -1,4 +1,4 @@
-//! A setting that would restrict access takes effect or is refused, wherever it is set.
+//! A setting that would restrict access either takes effect or is rejected, regardless of where it is set.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -6,7 +6,8 @@ use std::process::Command;
 
 use crate::node::{BINARY, Node, data_dir};
 
-/// Runs `config check`. `more` has variables and flags, and `/` separates the lines of the file.
+/// Runs `config check` on a file with this name and text, in which ` / ` separates the lines. `more` contains
+/// environment variables and flags.
 fn check(dir: &Path, (name, text): (&str, &str), more: &str) -> (Option<i32>, String) {
     std::fs::write(dir.join(name), text.replace(" / ", "\n")).unwrap();
     let mut command = Command::new(BINARY);
@@ -160,7 +161,7 @@ fn passwords_over_plain_http_and_secrets_that_every_user_can_read_get_a_warning(
             ["world-readable", "set chronik.http.tls=true"].map(|text| said.matches(text).count());
         assert_eq!((code, counts), (Some(0), [readable, in_clear]), "{said}");
     }
-    // The likely mistake of a rotation: the new secret has overwritten the old one.
+    // This is the likely mistake in a secret rotation: the new secret has overwritten the old one.
     std::fs::copy(&files[1], &files[2]).unwrap();
     let (code, said) = check(dir.path(), ("chronik.toml", file), "");
     assert!(

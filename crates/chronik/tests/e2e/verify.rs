@@ -1,4 +1,4 @@
-//! `chronik verify`: it passes through a crash, and finds records that a broker has lost.
+//! `chronik verify` passes when a broker crashes and recovers, and detects records that a broker has lost.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::bench::{Running, connect, temporary_topics, wait_for_offset};
 use crate::node::{BINARY, Node, Reserved, data_dir};
 
-/// The tests end the duration with SIGINT.
+/// The duration is long because the tests end the run with SIGINT.
 const VERIFY: &str = "verify --duration 10m --partitions 2 --json";
 
 fn start(address: &Reserved, data: &Path) -> Node {
@@ -70,7 +70,7 @@ async fn verify_finds_the_acknowledged_tail_that_a_broker_lost() {
         &["--bootstrap", &node.kafka, "--groups", "0"],
     );
     wait_for_offset(&client, 10).await;
-    // The copy is what a power cut would leave if the node synced nothing from here on.
+    // The copied directory is what a power cut would leave behind if the node synced nothing from here on.
     node.kill();
     let copied = Command::new("cp")
         .arg("-a")

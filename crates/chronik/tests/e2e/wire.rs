@@ -1,4 +1,5 @@
-//! What several tests do on the wire: raw frames, and a topic with records in and out.
+//! Protocol helpers that several tests share: raw frames, and requests that create a topic and produce and fetch
+//! records.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,10 +10,10 @@ use chronik_client::Connection;
 use chronik_protocol::generated as m;
 use chronik_protocol::{BatchBuilder, BatchHeader, BatchIter, Codec, ProducerStamp, RecordIter};
 
-/// A socket whose reads end with an error, and so its test, when nothing comes for this long.
+/// How long a socket read waits for data before it fails, which fails the test.
 pub(crate) const READ_MAX: Duration = Duration::from_secs(60);
 
-/// A request as it stands on the wire: its size, then `body`.
+/// Frames a request for the wire: its size, followed by `body`.
 pub(crate) fn frame(body: &[u8]) -> Vec<u8> {
     let mut frame = i32::try_from(body.len()).unwrap().to_be_bytes().to_vec();
     frame.extend_from_slice(body);
@@ -28,17 +29,18 @@ pub(crate) fn header(api: i16, version: i16) -> Vec<u8> {
     header
 }
 
-/// A blocking connection.
+/// Opens a blocking connection.
 pub(crate) fn connect(address: &str) -> TcpStream {
     let socket = TcpStream::connect(address).unwrap();
     socket.set_read_timeout(Some(READ_MAX)).unwrap();
     socket
 }
 
-/// Sends bytes and reads until the node closes; what it answered before.
+/// Sends bytes and reads until the node closes the connection. Returns what the node sent before that.
 pub(crate) fn send(address: &str, bytes: &[u8]) -> Vec<u8> {
     let mut socket = connect(address);
-    // A node that closes early may break the pipe; what counts is that it closes.
+    // The write fails with a broken pipe if the node closes early. The error is ignored, because only the close
+    // matters.
     let _ = socket.write_all(bytes);
     let mut answer = Vec::new();
     match socket.read_to_end(&mut answer) {
@@ -48,14 +50,14 @@ pub(crate) fn send(address: &str, bytes: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Asks for the api versions, as every client does first.
+/// Checks that the node responds to ApiVersions, the first request of every client.
 pub(crate) async fn assert_serves(address: &str) {
     let connection = Connection::connect(address).await.unwrap();
     let request = m::ApiVersionsRequest::default();
     connection.call(&request, 0).await.unwrap();
 }
 
-/// A topic with one partition.
+/// Creates a topic with one partition.
 pub(crate) async fn create_topic(connection: &Connection, name: &str, configs: &[(&str, &str)]) {
     let configs =
         configs.iter().map(
@@ -79,14 +81,14 @@ pub(crate) async fn create_topic(connection: &Connection, name: &str, configs: &
     assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0]);
 }
 
-/// A batch of one record without key.
+/// Builds a batch of one record without a key.
 pub(crate) fn batch(codec: Codec, value: &[u8]) -> Bytes {
     let mut builder = BatchBuilder::new(codec);
     builder.push(recent(), None, Some(value), &[]).unwrap();
     builder.build().unwrap()
 }
 
-/// A produce to one partition with acks=all.
+/// Builds a Produce request for one partition with acks=all.
 pub(crate) fn produce_request(topic: &str, partition: i32, records: Bytes) -> m::ProduceRequest {
     m::ProduceRequest {
         acks: -1,
@@ -103,7 +105,7 @@ pub(crate) fn produce_request(topic: &str, partition: i32, records: Bytes) -> m:
     }
 }
 
-/// A transactional produce to partition 0, of one record with a value of this size.
+/// Builds a transactional Produce request for partition 0, with one record whose value has `bytes` bytes.
 pub(crate) fn transactional_request(
     transactional_id: &str,
     (producer_id, producer_epoch): (i64, i16),
@@ -124,7 +126,8 @@ pub(crate) fn transactional_request(
     }
 }
 
-/// Produces to partition 0 with acks=all; error code and base offset, none without an answer.
+/// Produces to partition 0 with acks=all. Returns the error code and the base offset, or `None` if there is no
+/// response.
 pub(crate) async fn produce(
     connection: &Connection,
     topic: &str,
@@ -136,7 +139,7 @@ pub(crate) async fn produce(
     Some((answer.error_code, answer.base_offset))
 }
 
-/// A fetch of partition 0, of at most `max_bytes`.
+/// Builds a Fetch request for at most `max_bytes` of partition 0.
 pub(crate) fn fetch_request(topic: &str, offset: i64, max_bytes: i32) -> m::FetchRequest {
     m::FetchRequest {
         max_bytes,
@@ -154,12 +157,12 @@ pub(crate) fn fetch_request(topic: &str, offset: i64, max_bytes: i32) -> m::Fetc
     }
 }
 
-/// All values of partition 0, in order, each as (offset, value).
+/// Reads all records of partition 0 in order, as (offset, value).
 pub(crate) async fn read_all(connection: &Connection, topic: &str) -> Vec<(i64, Vec<u8>)> {
     read_partition(connection, topic, 0).await
 }
 
-/// All values of a partition that this node has and knows to be committed.
+/// Reads the records of a partition up to this node's high watermark, as (offset, value).
 pub(crate) async fn read_partition(
     connection: &Connection,
     topic: &str,
@@ -175,7 +178,7 @@ pub(crate) async fn read_partition(
     values
 }
 
-/// All batches of a partition that this node has and knows to be committed, as they are stored.
+/// Reads the batches of a partition up to this node's high watermark, exactly as they are stored.
 pub(crate) async fn read_batches(
     connection: &Connection,
     topic: &str,
@@ -231,7 +234,7 @@ pub(crate) fn delete_request(
     }
 }
 
-/// Each partition's error code and low watermark.
+/// Returns each partition's error code and low watermark.
 pub(crate) fn deleted(response: &m::DeleteRecordsResponse) -> Vec<(i16, i64)> {
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     partitions
@@ -239,7 +242,7 @@ pub(crate) fn deleted(response: &m::DeleteRecordsResponse) -> Vec<(i16, i64)> {
         .collect()
 }
 
-/// A timestamp that no retention minds.
+/// Returns the current time, so that retention does not delete a record with this timestamp.
 pub(crate) fn recent() -> i64 {
     chronik_io::Clock::real().wall().as_millis()
 }
@@ -267,7 +270,7 @@ pub(crate) fn marker_request(
     }
 }
 
-/// A TxnOffsetCommit request for partition 0 of a topic, from outside the group.
+/// A TxnOffsetCommit request for partition 0 of a topic, from a client that is not a member of the group.
 pub(crate) fn txn_offset_request(
     transactional_id: &str,
     (producer_id, producer_epoch): (i64, i16),
@@ -292,7 +295,7 @@ pub(crate) fn txn_offset_request(
     }
 }
 
-/// A fetch of the first `count` partitions from their start.
+/// Builds a Fetch request for the first `count` partitions, from offset 0.
 pub(crate) fn fetch_partitions(topic: &str, count: i32, max_bytes: i32) -> m::FetchRequest {
     let mut request = fetch_request(topic, 0, max_bytes);
     let first = request.topics[0].partitions[0].clone();

@@ -1,4 +1,5 @@
-//! Large replies are sent from the page cache, whatever happens to it or to their files meanwhile.
+//! Large fetch responses are sent from the page cache, and arrive intact even if their pages are evicted or their files
+//! are deleted meanwhile.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -11,8 +12,8 @@ use chronik_protocol::{Codec, Limits, decode_response, encode_request};
 use crate::node::{Node, data_dir};
 use crate::wire::{batch, connect, create_topic, fetch_request, produce};
 
-/// Name, batches, and bytes of a value. Together far more than sockets hold, and the first more
-/// than is removed at once.
+/// Each topic's name, number of batches, and value size in bytes. The total far exceeds the socket buffers, and the
+/// first topic's segment is too large to be deleted in one step.
 const TOPICS: [(&str, u8, usize); 4] = [
     ("long", 27, 700_001),
     ("empty", 0, 0),
@@ -25,7 +26,7 @@ fn segment(dir: &Path, topic: &str) -> PathBuf {
     dir.join(format!("{topic}-0/00000000000000000000.log"))
 }
 
-/// A node with [`TOPICS`], and what their files hold.
+/// Starts a node and fills [`TOPICS`]. Returns the node and the contents of each topic's segment file.
 async fn filled(dir: &Path) -> (Node, [Vec<u8>; 4]) {
     let node = Node::start(dir);
     let connection = Connection::connect(&node.kafka).await.unwrap();
@@ -41,7 +42,7 @@ async fn filled(dir: &Path) -> (Node, [Vec<u8>; 4]) {
     (node, stored)
 }
 
-/// Asks for everything, and takes no more than the size of the reply.
+/// Sends a Fetch request for all topics, and reads only the size of the response.
 fn begin_fetch(node: &Node) -> (TcpStream, usize) {
     let of = |topic| fetch_request(topic, 0, i32::MAX);
     let request = m::FetchRequest {
@@ -56,7 +57,7 @@ fn begin_fetch(node: &Node) -> (TcpStream, usize) {
     (socket, u32::from_be_bytes(size) as usize)
 }
 
-/// The records of each topic.
+/// Reads the rest of the response, and returns the records of each topic.
 fn end_fetch((mut socket, size): (TcpStream, usize)) -> Vec<Vec<u8>> {
     let mut frame = vec![0; size];
     socket.read_exact(&mut frame).unwrap();
@@ -101,7 +102,8 @@ async fn records_that_wait_for_a_client_take_no_memory_of_the_node() {
     let before = node.vm_hwm_kib();
     let waiting = [(); 4].map(|()| begin_fetch(&node));
     let grown = node.vm_hwm_kib().saturating_sub(before) << 10;
-    // A machine that empties its cache just now makes one or two of them copies.
+    // The bound is generous, because one or two responses are copied into memory if the machine drops its page cache
+    // just now.
     assert!(grown < 3 * stored[0].len(), "{grown} bytes");
     for begun in waiting {
         assert!(end_fetch(begun) == stored);

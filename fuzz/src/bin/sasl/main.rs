@@ -1,12 +1,12 @@
-//! SASL messages: PLAIN, both messages of a SCRAM client, OAUTHBEARER with its JWT, and a JWKS. The
-//! first byte chooses the message.
+//! Fuzzes SASL messages: PLAIN, both messages of a SCRAM client, OAUTHBEARER with its JWT, and a JWKS. The first byte
+//! selects the message type.
 //!
 //! The parsers are included by path, which keeps their crate's dependencies out of this build.
 
 #![no_main]
 #![allow(dead_code, reason = "only the parsers are fuzzed")]
 
-// The included modules find the few settings that they need here.
+// This crate stands in for `chronik_settings`, and provides the few settings that the included modules need.
 extern crate self as chronik_settings;
 
 #[path = "../../../../crates/chronik-security/src/sasl"]
@@ -37,7 +37,7 @@ use self::settings::sasl::OAuthConfig;
 const HEADER: &[u8] = br#"{"alg":"EdDSA"}"#;
 const CLAIMS: &[u8] = br#""iss":"i","aud":"a","sub":"s","exp":2000"#;
 
-/// An identity provider's key, and the key set that a node has of it.
+/// An identity provider's signing key, and the key set with which a node verifies its tokens.
 static PROVIDER: LazyLock<(Ed25519KeyPair, KeySet)> = LazyLock::new(|| {
     let key = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).expect("the seed has 32 bytes");
     let public = URL_SAFE_NO_PAD.encode(key.public_key());
@@ -65,7 +65,8 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
                 assert!(!verify(keys, bearer.token), "a forged token is accepted");
             }
         }
-        // Signed by the provider, so that the checks behind the signature are reached.
+        // These tokens are signed with the provider's key, so that the fuzzer reaches the checks that follow the
+        // signature check.
         4 => _ = verify(keys, &signed(key, message, b"{}")),
         5 => {
             _ = verify(
@@ -77,7 +78,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     }
 });
 
-/// No exchange succeeds, because no password has this stored key.
+/// Runs a SCRAM exchange. It must always fail, because no password yields this stored key.
 fn scram(first: &[u8], last: &[u8]) {
     let credential = ScramCredential {
         salt: SecretBytes(vec![1; 16]),

@@ -1,4 +1,4 @@
-//! The part of the server's settings that the included modules name.
+//! Stand-ins for the server settings that the included modules use.
 
 pub(crate) mod sasl {
     #[derive(Clone, Copy, PartialEq, Eq)]

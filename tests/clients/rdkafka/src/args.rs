@@ -1,4 +1,4 @@
-//! `--name value` pairs; a pair that nobody asked for is an error.
+//! Command-line options as `--name value` pairs. An option that the command does not read is an error.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -21,7 +21,7 @@ impl Args {
         Ok(Self(pairs))
     }
 
-    /// An option that must be given.
+    /// Takes a required option.
     pub(crate) fn need<T: FromStr>(&mut self, name: &str) -> Result<T, String> {
         self.take(name)?
             .ok_or_else(|| format!("--{name} is missing"))
@@ -45,12 +45,12 @@ impl Args {
             .map_err(|_| format!("--{name} {text} cannot be read"))
     }
 
-    /// An option that may be given several times.
+    /// Takes all values of an option that may be repeated.
     pub(crate) fn every(&mut self, name: &str) -> Vec<String> {
         self.0.remove(name).unwrap_or_default()
     }
 
-    /// Called when every option has been asked for.
+    /// Fails if an unknown option remains. Call this after reading all options.
     pub(crate) fn end(self) -> Result<(), String> {
         match self.0.keys().next() {
             Some(name) => Err(format!("there is no option --{name} here")),

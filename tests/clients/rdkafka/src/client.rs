@@ -1,4 +1,4 @@
-//! What every command needs of librdkafka: configurations, topics, assignments, failed deliveries.
+//! The librdkafka helpers that the commands share: configurations, topics, partition assignment and delivery counts.
 
 use crate::args::Args;
 use rdkafka::ClientContext;
@@ -15,14 +15,14 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long anything that should be immediate may take.
+/// The timeout for operations that should complete at once.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) fn text(error: KafkaError) -> String {
     error.to_string()
 }
 
-/// A configuration with these pairs on top.
+/// Returns the base configuration with `pairs` added.
 pub(crate) fn config(bootstrap: &str, pairs: &[(&str, &str)]) -> ClientConfig {
     let mut config = ClientConfig::new();
     config
@@ -34,7 +34,7 @@ pub(crate) fn config(bootstrap: &str, pairs: &[(&str, &str)]) -> ClientConfig {
     config
 }
 
-/// A consumer's configuration: librdkafka wants a group, though assignment does not use it.
+/// Returns a consumer configuration. librdkafka requires a group id, although manual assignment does not use it.
 pub(crate) fn consumer_config(bootstrap: &str, pairs: &[(&str, &str)]) -> ClientConfig {
     let mut config = config(bootstrap, pairs);
     config
@@ -44,7 +44,7 @@ pub(crate) fn consumer_config(bootstrap: &str, pairs: &[(&str, &str)]) -> Client
     config
 }
 
-/// A topic that a command makes if it is not there.
+/// A topic that a command creates if it does not exist.
 pub(crate) struct Topic {
     pub(crate) name: String,
     pub(crate) partitions: i32,
@@ -53,7 +53,7 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
-    /// With one replica and defaults.
+    /// Describes a topic with one replica and default settings.
     pub(crate) fn new(name: &str, partitions: i32) -> Self {
         Self {
             name: name.to_owned(),
@@ -63,7 +63,7 @@ impl Topic {
         }
     }
 
-    /// From a command's options.
+    /// Reads the topic from a command's options.
     pub(crate) fn read(args: &mut Args, partitions: i32) -> Result<Self, String> {
         let topic = Self {
             name: args.need("topic")?,
@@ -77,7 +77,7 @@ impl Topic {
         }
     }
 
-    /// Creates it, unless it is there; returns when its partitions have leaders.
+    /// Creates the topic unless it exists, and waits until all its partitions have leaders.
     pub(crate) fn create(&self, bootstrap: &str) -> Result<(), String> {
         let admin: AdminClient<DefaultClientContext> =
             config(bootstrap, &[]).create().map_err(text)?;
@@ -94,7 +94,7 @@ impl Topic {
                 Err((name, code)) => return Err(format!("cannot create {name}: {code}")),
             }
         }
-        // A broker may know its new topic a little later than it says so.
+        // A broker may acknowledge the creation shortly before its metadata shows the topic.
         let end = Instant::now() + PATIENCE;
         while !is_led(&admin, &self.name)? {
             if Instant::now() > end {
@@ -106,7 +106,7 @@ impl Topic {
     }
 }
 
-/// Every `--config KEY=VALUE`.
+/// Parses all `--config KEY=VALUE` options.
 fn configs(args: &mut Args) -> Result<Vec<(String, String)>, String> {
     let pair = |text: &String| {
         let (key, value) = text.split_once('=')?;
@@ -129,7 +129,7 @@ fn is_led(admin: &AdminClient<DefaultClientContext>, topic: &str) -> Result<bool
     Ok(!partitions.is_empty() && partitions.iter().all(led))
 }
 
-/// The command: deletes a topic; its files go when the broker gets to it.
+/// The `delete` command: deletes a topic. The broker removes the files asynchronously.
 pub(crate) fn delete(mut args: Args) -> Result<(), String> {
     let bootstrap: String = args.need("bootstrap")?;
     let topic: String = args.need("topic")?;
@@ -144,7 +144,7 @@ pub(crate) fn delete(mut args: Args) -> Result<(), String> {
     Ok(())
 }
 
-/// Every partition of the topic from this offset on; how many there are.
+/// Assigns every partition of the topic to the consumer, starting at `from`. Returns the number of partitions.
 pub(crate) fn assign_all<C, X>(consumer: &C, topic: &str, from: Offset) -> Result<i32, String>
 where
     C: Consumer<X>,
@@ -171,12 +171,12 @@ where
     Ok(partitions)
 }
 
-/// Counts what became of a producer's records.
+/// Counts a producer's delivered and failed records.
 #[derive(Default)]
 pub(crate) struct Deliveries {
     pub(crate) delivered: AtomicU64,
     pub(crate) failed: AtomicU64,
-    /// Why the first one failed.
+    /// The error of the first record that failed.
     pub(crate) reason: Mutex<Option<String>>,
 }
 
@@ -198,7 +198,7 @@ impl ProducerContext for Deliveries {
 }
 
 impl Deliveries {
-    /// An error unless all records were delivered.
+    /// Returns an error unless all `records` were delivered.
     pub(crate) fn all(&self, records: u64) -> Result<(), String> {
         let delivered = self.delivered.load(Ordering::Relaxed);
         if delivered == records {
@@ -213,7 +213,7 @@ impl Deliveries {
     }
 }
 
-/// Remembers how many fetches a consumer has made, as librdkafka counts them.
+/// A consumer's number of Fetch requests and fetched bytes, from librdkafka's statistics.
 #[derive(Default)]
 pub(crate) struct Fetches {
     pub(crate) requests: AtomicU64,
@@ -236,7 +236,7 @@ impl ClientContext for Fetches {
 impl ConsumerContext for Fetches {}
 
 impl Fetches {
-    /// Bytes of records in a fetch, on average; none before the first statistics.
+    /// Returns the average record bytes per fetch, or `None` before the first statistics arrive.
     pub(crate) fn mean_bytes(&self) -> Option<f64> {
         let requests = self.requests.load(Ordering::Relaxed);
         let bytes = self.bytes.load(Ordering::Relaxed);

@@ -1,9 +1,9 @@
-//! A member of a consumer group that reads what `steady` writes, until it has seen so many records.
+//! A consumer group member that reads the records of `steady` until it has seen an expected number of them.
 //!
-//! The number comes as a line on the standard input when the writers have ended; reading begins at
-//! once. Says `reading` with its first record and closes with a line of JSON: different records,
-//! polled records (some come again after a re-join), the errors that a program would have to deal with, and
-//! how often it was told of lost connections.
+//! The member starts reading at once. The expected number arrives as a line on standard input when the producers have
+//! finished. The command prints `reading` at its first record, and ends with a line of JSON: the distinct records, the
+//! polled records (some are redelivered after a rejoin), the errors that an application would have to handle, and the
+//! number of lost connections.
 
 use crate::args::Args;
 use crate::client::{config, text};
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::{Duration, Instant};
 
-/// After the number has come, for what is left to read.
+/// How long the consumer may take to read the remaining records once the expected number has arrived.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(mut args: Args) -> Result<(), String> {
@@ -63,7 +63,7 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
     Ok(())
 }
 
-/// Connections that end: librdkafka tells of them and goes on by itself.
+/// Whether the error only reports a lost connection, from which librdkafka recovers by itself.
 fn is_told_only(error: &KafkaError) -> bool {
     let code = error.rdkafka_error_code();
     let told = [
@@ -73,7 +73,7 @@ fn is_told_only(error: &KafkaError) -> bool {
     code.is_some_and(|code| told.contains(&code))
 }
 
-/// The number on the standard input, when it comes.
+/// Returns a channel that delivers the expected number of records when it arrives on standard input.
 fn wanted() -> Receiver<usize> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {

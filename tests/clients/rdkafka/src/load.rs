@@ -1,7 +1,7 @@
-//! Closed-loop load at full speed: one process writes, one reads back and checks.
+//! Closed-loop load at full speed: one process produces records, and another reads them back and checks them.
 //!
-//! Record i goes to partition i modulo their number and its value begins with i, so that a reader
-//! can tell a lost, doubled or moved record.
+//! Record i goes to partition i modulo the partition count, and its value begins with i, so that the consumer can
+//! detect a lost, duplicated or misplaced record.
 
 use crate::args::Args;
 use crate::client::{
@@ -14,13 +14,13 @@ use rdkafka::{Message, Offset};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// Between two records of a reader; a broker that says nothing for this long has failed.
+/// The longest time that a consumer waits for the next record before it considers the broker failed.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Records that all producers together keep queued.
+/// The maximum number of queued records across all producers.
 const QUEUED_MAX: u64 = 40_000;
 
-/// What one of several producers writes: every record whose number modulo `step` is `first`.
+/// The records that one of several producers writes: those whose number modulo `step` is `first`.
 struct Share<'a> {
     topic: &'a Topic,
     records: u64,
@@ -114,7 +114,7 @@ impl Share<'_> {
         for number in (self.first..self.records).step_by(self.step as usize) {
             value[..8].copy_from_slice(&number.to_be_bytes());
             let partition = (number % self.topic.partitions as u64) as i32;
-            // A key comes again after all others have come.
+            // The keys are used round-robin.
             let key = number.checked_rem(self.keys).map(u64::to_be_bytes);
             let key = key.as_ref().map(|key| &key[..]);
             send(producer, &self.topic.name, partition, key, &value)?;
@@ -123,7 +123,7 @@ impl Share<'_> {
                 producer.poll(Duration::ZERO);
             }
         }
-        // `flush` polls for 100 ms at a time, which would count as the broker's time.
+        // `flush` is not used, because it polls for 100 ms at a time, which would be measured as the broker's time.
         while producer.in_flight_count() > 0 {
             serve_deliveries(producer);
         }
@@ -131,8 +131,8 @@ impl Share<'_> {
     }
 }
 
-/// Sleeps if there are none. `poll` with a timeout spins through its last millisecond, so that twenty producers
-/// would take two cores.
+/// Handles pending delivery reports, and sleeps if there are none. `poll` is called without a timeout, because it would
+/// spin through the timeout's last millisecond, and twenty producers would then use two cores.
 fn serve_deliveries(producer: &BaseProducer<Deliveries>) {
     let before = producer.in_flight_count();
     producer.poll(Duration::ZERO);
@@ -141,7 +141,7 @@ fn serve_deliveries(producer: &BaseProducer<Deliveries>) {
     }
 }
 
-/// Queues one record; while the queue is full it serves deliveries.
+/// Queues one record. While the queue is full, it handles delivery reports.
 pub(crate) fn send(
     producer: &BaseProducer<Deliveries>,
     topic: &str,
@@ -164,7 +164,7 @@ pub(crate) fn send(
     }
 }
 
-/// Bytes that do not compress to nothing: a xorshift sequence, the same every time.
+/// Returns bytes that do not compress away: a xorshift sequence with a fixed seed.
 pub(crate) fn filler(size: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut next = || {
@@ -192,7 +192,7 @@ pub(crate) fn consume(mut args: Args) -> Result<(), String> {
     if let Some(max) = fetch_max {
         config
             .set("fetch.message.max.bytes", max.to_string())
-            // librdkafka refuses a fetch smaller than its largest message.
+            // librdkafka rejects a `fetch.max.bytes` that is smaller than `message.max.bytes`.
             .set("message.max.bytes", max.max(1000).to_string())
             .set("fetch.max.bytes", max.max(1000).to_string());
     }
@@ -205,7 +205,7 @@ pub(crate) fn consume(mut args: Args) -> Result<(), String> {
     let (mut bytes, mut seconds) = (0, 0.0);
     // librdkafka reports the end of a partition again whenever it restarts its fetches.
     let mut unfinished: BTreeSet<i32> = (0..partitions).collect();
-    // Every partition is read to its end: more than was written would show as much as less.
+    // Every partition is read to its end, so that surplus records are detected as well as missing ones.
     while !unfinished.is_empty() {
         let polled = consumer.poll(SILENCE_MAX);
         let message = match polled.ok_or_else(|| format!("silence after {} records", check.seen))? {
@@ -237,15 +237,15 @@ pub(crate) fn consume(mut args: Args) -> Result<(), String> {
     Ok(())
 }
 
-/// The number that the bytes begin with.
+/// Returns the record number in the first eight bytes.
 pub(crate) fn number_of(bytes: &[u8]) -> Option<u64> {
     bytes.first_chunk().map(|bytes| u64::from_be_bytes(*bytes))
 }
 
-/// What `produce` wrote, seen again: each number once, in its partition. Not in its order: a
-/// producer that is not idempotent may have sent a batch again after the ones behind it.
+/// Checks the records that `produce` wrote: each number must appear once, in its own partition. The order is not
+/// checked, because a non-idempotent producer may have retried a batch after later ones.
 struct Seen {
-    /// A bit for each record.
+    /// One bit per record number, set once the record has been seen.
     numbers: Vec<u64>,
     records: u64,
     partitions: u64,

@@ -1,9 +1,9 @@
-//! Tests and loads made with librdkafka through the `rdkafka` crate.
+//! Client tests and load generators that use librdkafka through the `rdkafka` crate.
 //!
-//! `roundtrip` is a client suite; `produce` and `consume` load a broker and print one
-//! line of JSON; `steady`, `paced` and `follow` show what a client sees while nodes come and go.
-//! `cargo xtask clients`, `compare` and `accept` run it. Consumers are assigned by hand, so that only
-//! `follow` needs a group coordinator, though librdkafka always wants a group's name.
+//! `roundtrip` is a client suite. `produce` and `consume` put load on a broker and print one line of JSON. `steady`,
+//! `paced` and `follow` show what a client sees while nodes stop and start. `cargo xtask clients`, `compare` and
+//! `accept` run this program. Partitions are assigned manually, so that only `follow` needs a group coordinator,
+//! although librdkafka always requires a group id.
 
 mod args;
 mod client;

@@ -1,8 +1,8 @@
 //! An open-loop load on all partitions of a topic that reports the latency of every record.
 //!
-//! Records and their partitions are those of `produce`, from number `--first` on, so `consume` checks
-//! them. The output is that of `steady`, with the time at which a record was due in place of the time
-//! at which it was sent. The producer is idempotent, and stops when the standard input ends.
+//! The records and their partitions are the same as in `produce`, starting at number `--first`, so `consume` can check
+//! them. The output has the format of `steady`, but shows when a record was due instead of when it was sent. The
+//! producer is idempotent, and stops when standard input is closed.
 
 use crate::args::Args;
 use crate::client::{config, text};

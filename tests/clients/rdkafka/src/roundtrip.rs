@@ -1,7 +1,7 @@
-//! The client suite of the `rdkafka` crate: records out, and back byte for byte.
+//! The client suite of the `rdkafka` crate: it produces records and checks that they are read back byte for byte.
 //!
-//! Prints a line per test and closes as `cargo test` does, so that the task runner can count them.
-//! Every test makes a topic of its own. Absent: groups and transactions.
+//! The suite prints one line per test and a summary in the format of `cargo test`, so that the task runner can count
+//! the tests. Every test creates its own topic. Absent: groups and transactions.
 
 use crate::args::Args;
 use crate::client::{PATIENCE, Topic, config, consumer_config, text};
@@ -16,8 +16,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
-/// The first record's timestamp, in milliseconds; three records share each second.
-/// An hour ago: retention leaves such records alone.
+/// The first record's timestamp, in milliseconds. It is only an hour ago, so that retention does not delete the
+/// records. Three records share each second.
 static START_MS: LazyLock<i64> = LazyLock::new(|| {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.map_or(0, |now| now.as_millis() as i64 - 3_600_000)
@@ -99,7 +99,7 @@ fn tests() -> Vec<Test> {
     tests
 }
 
-/// A record as it is written and read; a value that is absent is a tombstone.
+/// A record as it is produced and consumed. A record without a value is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Record {
     key: Option<Vec<u8>>,
@@ -108,7 +108,7 @@ struct Record {
     timestamp_ms: i64,
 }
 
-/// Records with every kind of key, value and header, absent and empty ones among them.
+/// Returns records with every kind of key, value and header, including null and empty ones.
 fn sample(count: usize) -> Vec<Record> {
     let record = |number: usize| Record {
         key: match number % 4 {
@@ -117,7 +117,7 @@ fn sample(count: usize) -> Vec<Record> {
             _ => Some(format!("key-{number}").into_bytes()),
         },
         value: match number % 5 {
-            // A tombstone has a key, or nobody could tell whose it is.
+            // A tombstone always gets a key, because it means nothing without one.
             0 if !number.is_multiple_of(4) => None,
             1 => Some(Vec::new()),
             2 => Some((0..=255).cycle().take(number * 7).collect()),
@@ -137,7 +137,7 @@ fn sample(count: usize) -> Vec<Record> {
     (0..count).map(record).collect()
 }
 
-/// Where each record went, by its number; or why it did not.
+/// The offset or the delivery error of each record, by record number.
 #[derive(Default)]
 struct Placed(Mutex<BTreeMap<usize, Result<i64, RDKafkaErrorCode>>>);
 
@@ -157,7 +157,7 @@ impl ProducerContext for Placed {
 }
 
 impl Suite {
-    /// A new topic under a name nobody used before.
+    /// Creates a topic with a unique name.
     fn topic(&self, about: &str, partitions: i32) -> Result<String, String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let unique = now.map_err(|e| e.to_string())?.as_nanos();
@@ -166,7 +166,7 @@ impl Suite {
         Ok(topic)
     }
 
-    /// Writes the records; what became of each.
+    /// Produces the records, and returns the offset or the error of each.
     fn produce(
         &self,
         topic: &str,
@@ -200,7 +200,7 @@ impl Suite {
             .collect()
     }
 
-    /// The offsets of records that all went well.
+    /// Produces the records and returns their offsets. Fails if any record is not delivered.
     fn produce_all(
         &self,
         topic: &str,
@@ -225,7 +225,7 @@ impl Suite {
         Ok(consumer)
     }
 
-    /// Offsets and records of a partition from an offset to its end.
+    /// Reads a partition from offset `from` to its end, and returns the records with their offsets.
     fn consume(
         &self,
         topic: &str,
@@ -287,7 +287,7 @@ impl Suite {
             let found = consumer.offsets_for_times(times, PATIENCE).map_err(text)?;
             Ok::<_, String>(found.elements()[0].offset())
         };
-        // A time between two seconds means the later one.
+        // A timestamp between two records resolves to the later record.
         for (timestamp_ms, expected) in [
             (*START_MS - 1, Offset::Offset(0)),
             (*START_MS + 10_000, Offset::Offset(30)),
@@ -319,7 +319,8 @@ impl Suite {
             value: Some(vec![7; bytes]),
             ..sample(4)[3].clone()
         };
-        // The client lets it pass, so the broker has to say no; what fits is not in its way.
+        // The client's size limit is raised, so that the broker has to reject the large record. The record that fits
+        // must still be stored.
         let written = [record(900_000), record(1_100_000)];
         let settings = [("message.max.bytes", "4000000"), ("linger.ms", "0")];
         let small = self.produce_all(&topic, 0, &written[..1], &settings)?;
@@ -372,7 +373,7 @@ fn record_of(message: &impl Message) -> Result<Record, String> {
     }
 }
 
-/// What was read is what was written, from this offset on.
+/// Checks that the records read equal the records written, with consecutive offsets starting at `from`.
 fn same(topic: &str, from: i64, written: &[Record], read: &[(i64, Record)]) -> Result<(), String> {
     for (at, (expected, (offset, record))) in written.iter().zip(read).enumerate() {
         equal(&format!("{topic}: offset"), offset, &(from + at as i64))?;

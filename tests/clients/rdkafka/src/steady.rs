@@ -1,11 +1,11 @@
-//! One producer that sends a small record to one partition every few milliseconds, whatever the
-//! brokers do, and tells when each was acknowledged: what a client sees of a failure.
+//! One producer that sends a small record to one partition every few milliseconds, regardless of the brokers' state,
+//! and prints when each record was acknowledged. This shows how a failure affects a client.
 //!
-//! A line for each record, `acked NUMBER OFFSET SENT ACKED` with microseconds since the first line
-//! (`began`), or `failed NUMBER REASON`. It is idempotent, with librdkafka's defaults for retries.
-//! It ends when its standard input does, after the last record has its line.
+//! The command prints one line per record: `acked NUMBER OFFSET SENT ACKED`, with times in microseconds since the first
+//! line (`began`), or `failed NUMBER REASON`. The producer is idempotent, with librdkafka's default retry settings. The
+//! command ends when standard input is closed and every record has been reported.
 //!
-//! A value is 12 bytes: `--stream` in four, the record's number in eight, big-endian.
+//! A value has 12 bytes: `--stream` in four bytes and the record number in eight, both big-endian.
 
 use crate::args::Args;
 use crate::client::{config, text};
@@ -17,21 +17,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// After the input's end, for what is still under way.
+/// How long the producer waits for in-flight records after standard input is closed.
 pub(crate) const FLUSH_MAX: Duration = Duration::from_secs(120);
 
 pub(crate) struct Tell {
     pub(crate) began: Instant,
 }
 
-/// What is remembered of a record until it is acknowledged.
+/// The number and the send time of a record, kept until it is acknowledged.
 pub(crate) struct Sent {
     pub(crate) number: u64,
     pub(crate) at: Duration,
 }
 
 impl ClientContext for Tell {
-    /// A connection that ends is no failure of a record: librdkafka goes on by itself.
+    /// Only logs the error. A lost connection fails no record, because librdkafka reconnects by itself.
     fn error(&self, error: KafkaError, reason: &str) {
         eprintln!(
             "{:.3} s: {error}: {reason}",
@@ -106,7 +106,7 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
     producer.flush(FLUSH_MAX).map_err(text)
 }
 
-/// Becomes true when nobody holds the other end of the standard input any more.
+/// Returns a flag that becomes true when standard input is closed.
 pub(crate) fn input_ended() -> Arc<AtomicBool> {
     let ended = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&ended);

@@ -107,7 +107,7 @@ async fn each_bad_record_is_named_with_every_codec_and_an_id_is_looked_up_once()
     let refusals = r#"chronik_schema_validation_refusals_total{reason="invalid"}"#;
     assert_eq!(node.metric(refusals), 6.0);
 
-    // A refusal is not cached.
+    // A rejection is not cached, so the same id is accepted once it is registered under the subject.
     assert_eq!(registry.id_of("t-value", "A"), own);
     assert_eq!(registry.call("DELETE /subjects/t-value").0, 200);
     assert_eq!(registry.id_of("t-value", "B"), other);

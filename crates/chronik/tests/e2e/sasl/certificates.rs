@@ -1,4 +1,4 @@
-//! Where the Kafka listener requires a client certificate and a password, so does HTTP.
+//! If the Kafka listener requires both a client certificate and a password, the HTTP listener requires both too.
 
 use chronik_tls::{Store, TlsSettings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -8,7 +8,7 @@ use super::http::{basic, status};
 use super::*;
 use crate::tls::{NODE, init};
 
-/// The status and the body of an HTTPS response.
+/// Sends an HTTPS request, and returns the status and the body of the response.
 pub(super) async fn call(
     address: &str,
     tls: &TlsSettings,
@@ -83,7 +83,7 @@ async fn issue_31_http_accepts_neither_the_password_nor_the_certificate_alone() 
         }
     }
 
-    // A session outlives a new CA in the trust store, but not the removal of one.
+    // A session stays valid when a CA is added to the trust store, but ends when a CA is removed.
     let (_, body) = call(&node.http, &with, "POST /api/v1/session", &password).await;
     let body: serde_json::Value = serde_json::from_str(&body).unwrap();
     let session = format!("Session {}", body["token"].as_str().unwrap());

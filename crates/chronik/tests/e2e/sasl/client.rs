@@ -1,4 +1,4 @@
-//! A SASL client on a blocking socket that can also send what no real client does.
+//! A SASL client on a blocking socket. It can also send invalid messages that no real client would send.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -16,7 +16,7 @@ use crate::wire;
 pub(super) const SHA256: &str = "SCRAM-SHA-256";
 pub(super) const SHA512: &str = "SCRAM-SHA-512";
 
-/// Why a step did not succeed.
+/// The reason why a request or a login step failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Refusal {
     /// The node closed the connection without a response.
@@ -28,7 +28,7 @@ pub(super) struct Client {
     socket: TcpStream,
     /// Whether the handshake has version 0, after which SASL messages are raw frames.
     pub(super) is_raw: bool,
-    /// From the latest SaslAuthenticate response.
+    /// The session lifetime in the latest SaslAuthenticate response.
     pub(super) lifetime_ms: i64,
 }
 
@@ -90,7 +90,7 @@ impl Client {
         }
     }
 
-    /// Sends a SASL message and returns the node's.
+    /// Sends a SASL message and returns the node's response.
     pub(super) fn step(&mut self, message: &str) -> Result<String, Refusal> {
         let text = |bytes: Bytes| String::from_utf8(bytes.into()).unwrap();
         if self.is_raw {
@@ -113,7 +113,7 @@ impl Client {
         self.step(&format!("\0{user}\0{password}")).map(drop)
     }
 
-    /// Acknowledges an error, as RFC 7628 requires.
+    /// Logs in with OAUTHBEARER. If the node returns an error, the client acknowledges it, as RFC 7628 requires.
     pub(super) fn bearer(&mut self, token: &str) -> Result<(), Refusal> {
         self.handshake("OAUTHBEARER")?;
         match self
@@ -125,7 +125,7 @@ impl Client {
         }
     }
 
-    /// Returns the client's two messages.
+    /// Logs in with SCRAM, and returns the two messages that the client sent.
     pub(super) fn scram(
         &mut self,
         mechanism: &str,
@@ -199,7 +199,7 @@ impl Client {
             }),
         }
         let mut submit = || self.call(&request, 0).unwrap().results[0].error_code;
-        // NOT_CONTROLLER, while the leadership moves.
+        // Retries on NOT_CONTROLLER (41), which is returned while the active controller changes.
         let code = (0..100).map(|_| submit()).find(|code| *code != 41);
         assert_eq!(code, Some(0));
     }

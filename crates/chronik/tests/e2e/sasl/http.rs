@@ -1,10 +1,11 @@
-//! The HTTP pages need a login and obey the ACLs; the probes stay open.
+//! The HTTP pages require a login and obey the ACLs. The health probes need no login.
 
 use super::*;
 
 pub(super) const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// Adds an ACL that allows a user an operation on a resource, by Kafka's codes.
+/// Adds an ACL that allows a user an operation on a resource. The operation and the resource type are given as Kafka's
+/// numeric codes.
 pub(super) fn allow(admin: &mut Client, user: &str, operation: i8, resource: (i8, &str)) {
     add_acl(admin, &format!("User:{user}"), 3, operation, resource);
 }
@@ -71,7 +72,8 @@ fn commit(admin: &mut Client, group: &str) {
     }
 }
 
-/// Gives the group a member that owns a partition of `orders`, and names it in its reason for joining.
+/// Adds a member to the group that is assigned a partition of `orders`. The member's join reason also names that
+/// partition.
 fn join_with_orders(admin: &mut Client, group: &str) {
     let mut join = m::JoinGroupRequest {
         group_id: group.into(),

@@ -1,5 +1,5 @@
-//! A cluster with authentication but no cluster secret keeps its members, and admits no others until it
-//! has a secret.
+//! A cluster with authentication but without a cluster secret keeps its existing members, and admits no new node until
+//! it has a secret.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -18,7 +18,8 @@ fn round_trip(socket: &mut TcpStream, body: &[u8]) -> Option<Vec<u8>> {
     socket.read_exact(&mut frame).ok().map(|()| frame)
 }
 
-/// Sends an empty request as node 2 with another directory and no secret; returns the error.
+/// Sends an empty request that claims to come from node 2, but with a different directory id and without the cluster
+/// secret. Returns the error message.
 fn call_as_stranger(address: &str, channel: u8, key: u16) -> String {
     let mut socket = wire::connect(address);
     let hello: [&[u8]; 6] = [
@@ -73,7 +74,8 @@ fn issue_31_a_node_joins_a_cluster_with_authentication_only_with_the_secret() {
         refused
             .wait_for_line("start the new node with --cluster-secret-file")
             .unwrap();
-        // A vote, a snapshot, a change of metadata, a heartbeat, markers and a console's request.
+        // These are the channels and API keys of a vote, a snapshot, a metadata change, a heartbeat, transaction
+        // markers and a console request.
         for (channel, key) in [
             (0, 10_001),
             (2, 10_006),
@@ -90,7 +92,8 @@ fn issue_31_a_node_joins_a_cluster_with_authentication_only_with_the_secret() {
     assert_refused(&joiner);
     assert!(has_logged(cluster.node(1).unwrap(), "add a cluster secret"));
 
-    // The likely mistake: the secret alone, which the other members do not have yet.
+    // This is the likely operator mistake: one node gets only the new secret, while the other members have no secret
+    // yet.
     cluster.take(3).unwrap().terminate().unwrap();
     cluster
         .launcher_mut(3)

@@ -27,7 +27,7 @@ pub(super) fn jwks(id: u8) -> String {
     json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": id.to_string(), "x": x}]}).to_string()
 }
 
-/// A token that is valid for an hour.
+/// Returns a token that is valid for an hour.
 pub(super) fn token(key_id: u8, audience: &str) -> String {
     let expiry = wire::recent() / 1000 + 3600;
     sign(
@@ -98,7 +98,7 @@ fn a_console_session_ends_when_its_token_expires() {
     std::fs::write(&file, jwks(1)).unwrap();
     let launcher = with_jwks(dir.path(), &format!("file://{}", file.display()));
     let node = launcher.start().unwrap();
-    // If the login comes late, the allowed clock skew of 30 s applies.
+    // The token expires in 2 s. If the login takes longer, it still succeeds because of the allowed clock skew of 30 s.
     let expiry = wire::recent() / 1000 + 2;
     let claims = json!({"iss": "idp", "aud": "kafka", "sub": "service", "exp": expiry});
     let [short, long] = [sign(1, &claims), token(1, "kafka")]

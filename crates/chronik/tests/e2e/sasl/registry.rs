@@ -1,4 +1,4 @@
-//! The schema registry needs a login, obeys the ACLs of topics, and is audited.
+//! The schema registry requires a login, obeys the topic ACLs, and writes to the audit log.
 
 use chronik_tls::{Store, TlsSettings};
 use serde_json::json;

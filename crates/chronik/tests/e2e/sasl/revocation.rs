@@ -1,10 +1,10 @@
-//! A changed or deleted password fails on every way in, whichever mechanisms are enabled.
+//! A changed or deleted password is rejected by every login method, whichever mechanisms are enabled.
 
 use super::http::{basic, status};
 use super::tokens::{KEY, create, with_token};
 use super::*;
 
-/// The `Authorization` header of a new console session.
+/// Opens a console session, and returns the `Authorization` header value for it. Returns `None` if the login fails.
 pub(super) fn console_session(node: &Node, login: &str) -> Option<String> {
     let headers = format!("Authorization: {login}\r\n");
     let response = chronik_testkit::http::send(&node.http, "POST /api/v1/session", &headers, "{}");
@@ -12,7 +12,7 @@ pub(super) fn console_session(node: &Node, login: &str) -> Option<String> {
     Some(format!("Session {}", session["token"].as_str()?))
 }
 
-/// The ways in that accept alice's password.
+/// Returns the login methods that accept this password for alice.
 fn ways_in(node: &Node, password: &str) -> Vec<&'static str> {
     let ways = [
         (
@@ -47,7 +47,8 @@ fn connect_as(node: &Node, mechanism: &str, user: &str, password: &str) -> Clien
     client
 }
 
-/// Alice has both credentials, and the operator changes and then deletes only the one in use.
+/// Gives alice both SCRAM credentials, then changes and deletes only the one for `in_use`. Checks each time that the
+/// previous password is rejected everywhere.
 fn check(enabled: &[&str], in_use: &str) {
     let (dir, mechanisms) = (data_dir(), enabled.join(","));
     let settings = [("sasl.enabled.mechanisms", &*mechanisms), (KEY, "key")];

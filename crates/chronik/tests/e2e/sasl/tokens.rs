@@ -1,4 +1,4 @@
-//! Delegation tokens: their four APIs, logins with them, and their end.
+//! Delegation tokens: their four APIs, logins with a token, and expiry.
 
 use m::create_delegation_token_request::CreatableRenewers;
 
@@ -102,7 +102,7 @@ fn a_token_logs_in_as_its_owner_until_it_is_expired_or_the_owner_is_deleted() {
     let renewed = renewer.call(&renew, 2).unwrap();
     assert_eq!(renewed.expiry_timestamp_ms, second.max_timestamp_ms);
 
-    // It expires by time, closes its connection, and is then removed.
+    // The token expires after 20 ms. The node then closes the connection that used it, and later removes the token.
     assert_eq!(expire(&mut renewer, &token, 20), 0);
     holder.expect_close();
     assert_eq!(

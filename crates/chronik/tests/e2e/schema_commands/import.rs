@@ -102,7 +102,7 @@ fn an_interrupted_import_ends_the_mode_import_and_a_second_run_completes_it() {
     );
     assert_eq!(target.ok("schema mode"), "READWRITE\n");
 
-    // A killed import leaves this mode.
+    // An import that is killed leaves the registry in IMPORT mode, which this simulates.
     target.ok("schema mode --set IMPORT");
     assert!(target.run("schema list", "").error.contains("mode IMPORT"));
     target.ok(&import);

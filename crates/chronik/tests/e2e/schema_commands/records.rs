@@ -11,7 +11,7 @@ const TOTAL: &str =
 const FIRST: &str = r#"{"id":9007199254740992,"total":1.50}"#;
 const SECOND: &str = r#"{"id":9007199254740993,"total":12345678901234567890.01}"#;
 
-/// The topic `t` has two records with a key and a value in Avro.
+/// Starts a node whose topic `t` has two records, each with an Avro key and an Avro value.
 fn with_orders() -> Site {
     let site = Site::start();
     site.feed("schema register t-value -", &order(&[ID, TOTAL]));
@@ -176,7 +176,8 @@ fn a_terminal_gets_decoded_records_and_a_pipe_gets_the_bytes() {
     assert!(site.ok("consume t --last 1").starts_with('\0'));
 
     let without_registry = Node::start(&site.dir.path().join("other"));
-    // The key may be a 64-bit integer, so it gets no note. It must not suppress that of the next record.
+    // The key looks like schema-framed data but may be a 64-bit integer, so the command prints no note about it. That
+    // must not suppress the note for the next record.
     without_registry.run(
         "produce t -p 0 --json",
         r#"{"key": "\u0000\u0000\u0000\u0000\u0001\u0000\u0000\u0001", "value": "text"}"#,

@@ -1,4 +1,4 @@
-//! `chronik user`, `acl` and `quota`, and the errors of a missing right.
+//! `chronik user`, `acl` and `quota`, and the error messages for missing permissions.
 
 use expect_test::expect;
 

@@ -1,4 +1,5 @@
-//! Flags, variables, profiles and client.properties, and the errors of wrong settings.
+//! Connection settings from flags, environment variables, profiles and client.properties, and the error messages for
+//! wrong settings.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -76,11 +77,11 @@ fn every_source_of_settings_connects_with_its_own_principal() {
     assert!(!sees_all(
         "CHRONIK_BOOTSTRAP=@OPEN topic list --profile alice"
     ));
-    // Here `--config` is a topic's setting, and not a node's file.
+    // In these commands `--config` is a topic setting, not a node's configuration file.
     node.ok("topic create profiled --config retention.ms=1d --bootstrap @OPEN");
     let (_, denied) = node.run("topic alter profiled --config retention.ms=1h");
     assert!(denied.contains("not authorized"), "{denied}");
-    // The default profile does not apply to other brokers.
+    // The default profile does not apply when `--bootstrap` names other brokers.
     assert!(sees_all("topic list --bootstrap @OPEN"));
     node.ok("profile delete alice");
     assert_eq!(node.run("topic list --profile alice").0, 2);
@@ -109,7 +110,7 @@ fn wrong_settings_fail_at_once_and_say_what_to_change() {
         "--bootstrap @MTLS --tls-ca missing.pem",
     ]
     .map(status);
-    // A command that retried would wait for a day.
+    // These errors must not be retried: with `--wait-healthy 1d`, a command that retried would run for a day.
     let transcript = node.transcript("--wait-healthy 1d", &lines.each_ref().map(String::as_str));
     expect![[r#"
         $ cluster status --bootstrap @SASL

@@ -1,4 +1,4 @@
-//! What keeps an editor from the internal topics, and an administrator from locking itself out unawares.
+//! The editor role cannot harm internal topics, and administrators are warned before they lock themselves out.
 
 use super::Secured;
 

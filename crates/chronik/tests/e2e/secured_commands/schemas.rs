@@ -1,4 +1,4 @@
-//! Which login reaches a schema registry.
+//! Which credentials the commands send to a schema registry.
 
 use super::Secured;
 

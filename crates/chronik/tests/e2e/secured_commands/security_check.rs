@@ -15,7 +15,8 @@ fn the_check_lists_every_way_in_and_fails_on_what_is_weak_or_expires() {
     node.chmod("server.properties", 0o644);
     let (code, text) = node.run("security check --bootstrap @OPEN");
     let text = text.replace(node.dir.path().to_str().unwrap(), "");
-    // Without the dates, the random name of the CA, and the alignment that depends on the ports.
+    // Removes the parts that vary between runs: the dates, the random name of the CA, and the alignment, which depends
+    // on the ports.
     let lines = text.lines().map(|line| {
         let line = line.split_once(" CA ").map_or(line, |(start, _)| start);
         let words = line.split_whitespace().filter(|word| !word.ends_with('Z'));

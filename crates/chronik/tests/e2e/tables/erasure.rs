@@ -22,7 +22,7 @@ fn a_key_leaves_every_file_also_after_a_restart_and_the_command_says_when() {
         node.run("produce t -K :", lines);
         caught_up(&node);
     }
-    // The table does not have this one yet.
+    // This record is not in the table yet.
     node.run("produce t -K :", "\"anna\":3\n");
     let erase = "table erase t --key anna --key nobody --key-base64 AAE= --json";
     assert_eq!(

@@ -1,4 +1,4 @@
-//! What the commands do before they delete records or rows.
+//! The warnings and confirmation prompts of commands that delete records or table rows.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -8,7 +8,8 @@ use crate::backup::files;
 use crate::filesystem::has_program;
 use crate::node::{BINARY, Node, data_dir};
 
-/// With a backup, and the table `t` of three records, which are 50 hours, 30 hours and no time old.
+/// Starts a node with a backup and the table `t`. The table has three records: one 50 hours old, one 30 hours old, and
+/// one new.
 fn start() -> (Node, tempfile::TempDir) {
     let dir = data_dir();
     let settings = [

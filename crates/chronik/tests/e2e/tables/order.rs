@@ -12,7 +12,7 @@ fn the_first_file_of_a_backfill_ends_at_one_time_in_partitions_of_any_rate() {
         &["--set", &url("table", &dir.path().join("lake"))],
     );
     node.run("topic create t -p 3 -c retention.ms=-1", "");
-    // Each minute has one record in partition 2, and two in partition 1. Partition 0 begins late.
+    // Each minute has one record in partition 2, and two in partition 1. The timestamps of partition 0 start later.
     let line = |partition, minute: i64| {
         format!(
             "{{\"partition\":{partition},\"timestamp\":{}}}\n",

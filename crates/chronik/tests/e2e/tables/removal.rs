@@ -1,4 +1,5 @@
-//! Whatever removes records waits for the table, and what is lost all the same is a gap.
+//! Retention, compaction, trimming and topic deletion wait until the table has the records. Records that are removed
+//! anyway are reported as a gap.
 
 use std::path::Path;
 
@@ -26,7 +27,7 @@ fn start(dir: &Path, wait_max: &str) -> Node {
     )
 }
 
-/// Four records of one key, each in a segment of its own.
+/// Produces four records with the same key, each in its own segment.
 fn fill(node: &Node, topic: &str) {
     for value in 0..4 {
         node.run(&format!("produce {topic} -K :"), &format!("key:{value}\n"));
@@ -149,7 +150,8 @@ fn a_filling_disk_ends_the_wait_for_a_large_log_and_a_full_one_for_any() {
         fill(&node, topic);
     }
     caught_up(&node);
-    // A table that can commit does so as soon as retention waits for it.
+    // The tables' metadata is moved away so that they cannot commit. Otherwise they would commit as soon as retention
+    // waits for them.
     assert_eq!(node.terminate(), Some(0));
     let rename = |from, to| {
         for table in topics.map(|topic| lake.path().join(topic)) {
@@ -173,7 +175,7 @@ fn a_filling_disk_ends_the_wait_for_a_large_log_and_a_full_one_for_any() {
     let usable = status["nodes"][0]["disk_usable_bytes"].as_u64().unwrap();
     volume.fill_but(volume.space().0 - usable + (9 << 20));
     node.wait_for_line("the disk is nearly full");
-    // It may become small, and wait again, before all are gone.
+    // Only some records may be deleted, because once the log has become small, retention waits for the table again.
     until("the large log loses records", || {
         let read = attempt(&node, "consume large --from-beginning --exit-at-end");
         read.code == Some(0) && read.stdout.lines().count() < 7

@@ -1,10 +1,11 @@
-//! Renewals that a single node rejects by itself, and an expired certificate between nodes.
+//! Certificate renewals that a single node rejects on its own, and an expired certificate for connections between
+//! nodes.
 
 use std::time::{Duration, Instant};
 
 use super::*;
 
-/// Polls `/can-restart` until it has this reason.
+/// Polls `/can-restart` until it reports this reason.
 #[track_caller]
 fn until_blocked_by(node: &Node, reason: &str) {
     let deadline = Instant::now() + Duration::from_secs(60);

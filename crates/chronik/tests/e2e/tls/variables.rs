@@ -1,4 +1,4 @@
-//! A node with the variables and the JKS stores of a Kafka container.
+//! A node that is configured with the environment variables and the JKS stores of a Kafka container.
 
 use chronik_testkit::Launcher;
 

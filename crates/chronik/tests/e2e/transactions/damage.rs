@@ -1,4 +1,5 @@
-//! A wrong bit in the log of a coordinator costs only its batch, and no producer gets the identity of another.
+//! A flipped bit in a coordinator's log loses only the batch that contains it, and no producer id and epoch is assigned
+//! twice.
 
 use std::path::Path;
 
@@ -18,7 +19,7 @@ fn start(dir: &Path) -> Node {
     )
 }
 
-/// Restarts a node with a wrong bit in the last batch that is chosen.
+/// Stops the node, flips a bit in the last batch of `topic` that matches `is_chosen`, and starts the node again.
 fn restart_damaged(
     node: Node,
     dir: &Path,
@@ -89,7 +90,7 @@ async fn a_corrupt_marker_leaves_no_offset_pending() {
         header.is_control()
     });
     if crate::kcat::is_installed("a corrupt marker") {
-        // librdkafka asks for stable offsets, and waits while any is pending.
+        // librdkafka requests stable offsets, and waits while any offset is pending.
         let mut member = std::process::Command::new("timeout");
         member.args([
             "30",

@@ -1,4 +1,4 @@
-//! Requests that describe partitions return what was asked for, and each partition once.
+//! DescribeProducers and DescribeLogDirs return only the requested partitions, and each of them once.
 
 use chronik_client::Connection;
 use chronik_protocol::generated as m;

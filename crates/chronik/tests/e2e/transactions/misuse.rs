@@ -80,7 +80,7 @@ impl Wire {
         code(self.0.call(&request, version).await.unwrap().error_code)
     }
 
-    /// The error, the unknown states and the ids, as text.
+    /// Calls ListTransactions, and returns the error, the unknown state filters and the transactional ids as text.
     async fn list(&self, states: &[&str], pattern: &str) -> String {
         let request = m::ListTransactionsRequest {
             state_filters: states.iter().map(|state| (*state).into()).collect(),

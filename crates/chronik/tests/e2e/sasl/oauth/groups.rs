@@ -1,4 +1,5 @@
-//! A token's groups after a re-authentication, in sessions, beside delegation tokens, and before an upgrade.
+//! The groups claim of OAuth tokens: after a re-authentication, in console sessions, with delegation tokens, and before
+//! the feature level is upgraded.
 
 use chronik_protocol::Codec;
 
@@ -128,7 +129,7 @@ fn a_console_session_has_its_groups_on_every_node() {
     }
     cluster.start_all().unwrap();
     let nodes = [1, 2, 3].map(|id| cluster.node(id).unwrap());
-    // Each node has applied the ACLs when it confirms them.
+    // The ACLs are created through every node, because a node has applied them by the time it responds.
     for node in nodes {
         allow_staff_and_deny_guests(node);
     }

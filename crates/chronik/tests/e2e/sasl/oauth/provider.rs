@@ -1,4 +1,4 @@
-//! An identity provider with HTTPS, redirects, client credentials and tokens without an audience.
+//! Tests against a mock identity provider with HTTPS, redirects, client credentials and tokens without an audience.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
@@ -39,8 +39,8 @@ impl Provider {
             for socket in listener.incoming().flatten() {
                 let session = ServerConnection::new(Arc::clone(&config)).unwrap();
                 let mut stream = StreamOwned::new(session, socket);
-                // A client that does not trust the provider sends no request. The response has no
-                // length, and the connection no close_notify.
+                // A client that does not trust the provider sends no request. The response has no Content-Length, and
+                // the connection closes without a TLS close_notify.
                 if let Ok(request) = read_request(&mut stream) {
                     let response = respond(&request, &address.to_string(), &counter);
                     let _ = write!(stream, "HTTP/1.1 {response}").and_then(|()| stream.flush());
@@ -54,7 +54,8 @@ impl Provider {
         }
     }
 
-    /// A node that fetches its keys from this path, and expects this audience or none.
+    /// Starts a node that fetches its keys from `path` of this provider and expects `audience`. If `audience` is empty,
+    /// the node expects none.
     fn node(&self, dir: &Path, path: &str, audience: &str) -> Node {
         let module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
         let jaas = format!("{module} required ssl.truststore.location={:?};", self.ca);
@@ -144,7 +145,7 @@ fn a_command_fetches_its_token_and_outlasts_it() {
         "--security-protocol SASL_PLAINTEXT --sasl-token-url {url} --sasl-client-id app --sasl-scope kafka/all"
     );
     let trusting = format!("{flags} --sasl-token-ca {ca}");
-    // A command that retried would wait for a day.
+    // These errors must not be retried: with `--wait-healthy 1d`, a command that retried would run for a day.
     for (options, secret, code, said) in [
         (
             &trusting,
@@ -188,7 +189,7 @@ fn a_command_fetches_its_token_and_outlasts_it() {
     let mut produce = produce.stderr(Stdio::piped()).spawn().unwrap();
     let mut input = produce.stdin.take().unwrap();
     input.write_all(b"first\n").unwrap();
-    // The third token is fetched after the first has expired.
+    // Waits until the third token is fetched, because by then the first one has expired.
     let deadline = Instant::now() + wire::READ_MAX;
     while provider.issued.load(Ordering::Relaxed) < before + 3 {
         assert!(Instant::now() < deadline, "the token is not refreshed");
