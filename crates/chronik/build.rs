@@ -1,7 +1,7 @@
 //! Passes the commit to `chronik --version`.
 //!
-//! Runs again only when the product's sources change, so that a commit of documentation rebuilds
-//! nothing. The binary then names an earlier commit, which has the same sources.
+//! The script reruns only when the product's sources change, so that a documentation commit rebuilds nothing. The
+//! binary then reports an earlier commit, which has the same sources.
 
 use std::process::Command;
 
@@ -13,7 +13,7 @@ fn main() {
         Vec::from(["build.rs", "../../Cargo.toml", "../../Cargo.lock"].map(String::from));
     for entry in std::fs::read_dir("..").into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        // Cargo runs this script in every build if a path that it names does not exist.
+        // List only existing paths, because Cargo reruns this script in every build if a listed path does not exist.
         if !TOOLS.contains(&name.as_str()) && entry.path().join("src").is_dir() {
             sources.push(format!("../{name}/src"));
         }

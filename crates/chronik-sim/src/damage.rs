@@ -1,11 +1,14 @@
-//! One file of one node is damaged, and no acknowledged record is lost or changed (I1, I13).
+//! Damages one file of one node, and checks that no acknowledged record is lost or changed (I1, I13).
 //!
-//! Each seed is one cell of the matrix: a kind of file, a harm, a moment and the node's role. The node heals, or
-//! exits with the advice to move its directory aside, which the run follows. A single node refuses or reports.
+//! Each seed is one cell of a matrix: the kind of file, the kind of damage, when the damage happens, and the node's
+//! role. The node repairs the damage, or exits with the advice to move its directory aside, which the run then does. A
+//! single node refuses to start or reports the damage.
 //!
-//! - `files`: the kinds of file and the harms. - `records`: what is written and read.
-//! - `lost_tail`: damage that no node can see by itself.
-//! - `mistakes`: the matrix of an operator's `acts`, which follows the nodes' `advice`.
+//! - `files`: the kinds of file and of damage.
+//! - `records`: the records that a run writes and reads.
+//! - `lost_tail`: damage that a node cannot detect by itself.
+//! - `mistakes`: the matrix of operator mistakes. `acts` makes a mistake, and `advice` runs the
+//!   commands that the nodes then recommend.
 
 mod acts;
 mod advice;
@@ -30,9 +33,9 @@ use crate::world::Stuck;
 const REMEDY: &str = "Move the data directory aside and restart";
 const MOMENTS: [Moment; 3] = [Moment::AfterStop, Moment::AfterPowerCut, Moment::Running];
 const ROLES: [Role; 3] = [Role::Leader, Role::Follower, Role::Alone];
-/// The seeds from 1 to this one are the whole matrix. Later ones repeat it with other timings.
+/// The seeds from 1 to this number cover the whole matrix. Higher seeds repeat it with other timings.
 pub const CELLS: u64 = (TARGETS.len() * HARMS.len() * MOMENTS.len() * ROLES.len()) as u64;
-/// A prime above [`CELLS`], so that few seeds are spread over all of it.
+/// A prime above [`CELLS`], so that even a few consecutive seeds are spread over the whole matrix.
 const STRIDE: u64 = 5113;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,7 +50,7 @@ enum Role {
     /// The preferred leader. It stops last and starts first.
     Leader,
     Follower,
-    /// A single node.
+    /// The only node of a single-node cluster.
     Alone,
 }
 
@@ -71,7 +74,8 @@ impl Cell {
     }
 }
 
-/// Splits a cell's number into its dimensions, given the size of each in turn.
+/// Splits a cell's number into its coordinates. Each call of the returned closure takes the size of the next dimension
+/// and returns the index in it.
 fn digits(cell: u64) -> impl FnMut(usize) -> usize {
     let mut rest = usize::try_from(cell).unwrap_or(0);
     move |count| {
@@ -81,7 +85,7 @@ fn digits(cell: u64) -> impl FnMut(usize) -> usize {
     }
 }
 
-/// Runs the cell of a seed.
+/// Runs the matrix cell that the seed selects.
 #[must_use]
 pub fn run(seed: u64, level: Level) -> Report {
     let cell = Cell::of(seed);
@@ -123,14 +127,15 @@ fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
             records.write(nodes, 1)?;
         }
         nodes.run_for(Duration::from_secs(1))?;
-        // Damage that the running node has not met shows at its next start.
+        // Damage that the running node has not noticed is detected at its next start.
         nodes.kill(victim);
         order = vec![victim];
     }
     if cell.role == Role::Alone {
         return restart_alone(nodes, &records, since);
     }
-    // The first two form a majority. In half of the runs, the second has missed the last metadata.
+    // The first two nodes to start form a majority. In half of the runs, the second of them has missed the latest
+    // metadata.
     if order.len() == 3 && nodes.draw(2) == 0 {
         order.swap(1, 2);
     }
@@ -160,12 +165,12 @@ fn fill(nodes: &mut Nodes<'_, '_>) -> Result<Records, Stuck> {
         nodes.until_whole()?;
     }
     records.write(nodes, 1)?;
-    // Until the sync marks have all of it; `lost_tail` has the time before.
+    // Wait until the sync marks cover all records. `lost_tail` tests the time before they do.
     nodes.run_for(Duration::from_millis(1200))?;
     Ok(records)
 }
 
-/// The replicas of a topic's partition, once all are in sync and the first one leads.
+/// Waits until all replicas of a topic's partition are in sync and the preferred replica leads. Returns the replicas.
 fn replicas_of(nodes: &mut Nodes<'_, '_>, topic: &str) -> Result<Vec<NodeId>, Stuck> {
     let settled = |image: &chronik_controller::MetadataImage| {
         let (_, state) = image.topic(topic)?.partitions().next()?;
@@ -179,10 +184,10 @@ fn replicas_of(nodes: &mut Nodes<'_, '_>, topic: &str) -> Result<Vec<NodeId>, St
     Ok(settled(&image).unwrap_or_default())
 }
 
-/// A single node serves every record, or has logged why not.
+/// Restarts a single node, which must serve every record or log why it cannot.
 fn restart_alone(nodes: &mut Nodes<'_, '_>, records: &Records, since: usize) -> Result<(), Stuck> {
     nodes.start(node_at(0));
-    // Time for the scrub.
+    // Give the scrub time to run.
     nodes.run_for(Duration::from_secs(4))?;
     let reports = [REMEDY, "event=\"log_offline\"", "event=\"segment_corrupt\""];
     if reports

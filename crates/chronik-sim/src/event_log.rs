@@ -1,11 +1,11 @@
-//! What happened in a run, in virtual time: the text that two runs of a seed must share.
+//! The events of a run, in virtual time. Two runs of the same seed must produce identical text.
 //!
 //! Absent: addresses, paths of the machine and real durations, which would differ between runs.
 
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
-/// Lines of text, each with the virtual time at which it was noted.
+/// Lines of text, each with the virtual time at which it was recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventLog(String);
 
@@ -22,7 +22,7 @@ impl EventLog {
         &self.0
     }
 
-    /// A number that tells two logs apart (FNV-1a).
+    /// The FNV-1a hash of the text, for comparing two logs.
     #[must_use]
     pub fn hash(&self) -> u64 {
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);

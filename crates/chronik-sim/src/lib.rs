@@ -1,14 +1,19 @@
 //! Deterministic simulation of whole nodes.
 //!
-//! A run follows from its seed alone: hosts, network and time are turmoil's, disks are simulated,
-//! and every random number comes from the seed. [`node_scenario`] is one node and its clients,
-//! [`cluster_scenario`] a cluster and theirs, both with faults from the seed, and
-//! [`cluster_scenario::transactions`] a cluster with transactional clients, which in
-//! [`cluster_scenario::absences`] go on while a node stays away. [`cluster_scenario::groups`] has consumer,
-//! Streams and share groups, and [`cluster_scenario::registry`] registers schemas. [`cluster_scenario::backup`] adds an object store,
-//! and [`cluster_scenario::migration`] a second cluster.
-//! In [`liveness`], the faults of a minority never end.
-//! [`steered`] nodes do what a test says.
+//! A run is determined by its seed alone: turmoil simulates hosts, network and time, disks are simulated too, and every
+//! random number comes from the seed.
+//!
+//! - [`node_scenario`]: one node and its clients, with faults drawn from the seed.
+//! - [`cluster_scenario`]: a cluster and its clients, with faults drawn from the seed.
+//! - [`cluster_scenario::transactions`]: a cluster with transactional clients.
+//! - [`cluster_scenario::absences`]: transactional clients continue while a node stays down.
+//! - [`cluster_scenario::groups`]: consumer, Streams and share groups.
+//! - [`cluster_scenario::registry`]: clients register schemas.
+//! - [`cluster_scenario::backup`]: a cluster with an object store.
+//! - [`cluster_scenario::migration`]: a migration to a second cluster.
+//! - [`liveness`]: a minority of the nodes has permanent faults.
+//! - [`steered`]: a test controls the nodes step by step.
+//!
 //! Absent: threads, sendfile, HTTP and TLS.
 
 #![cfg(feature = "sim")]

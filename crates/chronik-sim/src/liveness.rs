@@ -1,10 +1,11 @@
-//! A majority of three or five nodes is healthy, and the faults of the others never end (I22).
+//! In a cluster of three or five nodes, a majority is healthy and the other nodes have permanent faults. Clients must
+//! still make progress (I22).
 //!
 //! ```text
-//! clients work ─► in some seeds, faults on any nodes ─► only those of a minority stay ─► bound ─► observation
+//! clients work ─► in some seeds, faults on any nodes ─► only a minority's faults stay ─► bound ─► observation
 //! ```
-//! The first seeds are known outages, and the others are drawn. Every topic has a replica on each node, so that the
-//! majority has `min.insync.replicas`. Absent: faults between clients and nodes.
+//! The first seeds reproduce known outages, and the other seeds draw random faults. Every topic has a replica on each
+//! node, so that the majority satisfies `min.insync.replicas`. Absent: faults between clients and nodes.
 
 mod ailments;
 pub mod comparison;
@@ -29,19 +30,22 @@ use crate::steered::{self, Nodes};
 use crate::trouble::millis;
 use crate::world::Stuck;
 
-/// No job goes without a success for longer, and after this time a lasting fault no longer slows it.
+/// The longest time that a job may go without a success. After this time, a constant fault must no longer slow the job
+/// down.
 const BOUND: Duration = Duration::from_secs(15);
-/// The latter for an intermittent fault.
+/// The time after which an intermittent fault must no longer slow a job down.
 const INTERMITTENT_BOUND: Duration = Duration::from_secs(60);
 const OBSERVATION: Duration = Duration::from_secs(30);
-/// A longer time between two successes is a delay. Relapses may cause delays for a quarter of the observation.
+/// A longer gap between two successes counts as a delay. Recurring faults may cause delays for a quarter of the
+/// observation period.
 const PROMPT: Duration = Duration::from_millis(1400);
-/// The status knows of a write that has waited this long.
+/// The cluster status must report a problem once a write has waited this long.
 const STATUS_BOUND: Duration = Duration::from_secs(5);
-/// Of each partition and of the controller, during the observation: one return and one relapse.
+/// The most elections for each partition and for the controller during the observation period: one when the faulty node
+/// returns, and one when it fails again.
 const ELECTIONS_MAX: i64 = 2;
 const ELECTIONS_PER_HOUR_MAX: i64 = 10;
-/// The name of the controller's term among the leader epochs.
+/// The key of the controller's Raft term in the map of leader epochs.
 const RAFT: &str = "the metadata log";
 const STEP: Duration = Duration::from_millis(100);
 
@@ -66,7 +70,7 @@ pub fn run(seed: u64, level: Level) -> Report {
         if has_prelude {
             run.prelude(&ailments)?;
         }
-        // Faults that follow each other, or hide each other, are found one after the other.
+        // Allow twice the time, because faults that follow or mask each other are detected one after the other.
         let gap_max = if has_prelude || ailments.len() > 1 {
             BOUND * 2
         } else {
@@ -89,8 +93,8 @@ pub fn run(seed: u64, level: Level) -> Report {
     })
 }
 
-/// A third of the packets from one node to the controller are lost for 2 s in every 5, after that node was cut off for a
-/// while.
+/// Runs a seed in which one node is cut off for a while, and a third of its packets to the controller are then lost for
+/// 2 s in every 5 s.
 #[must_use]
 pub fn intermittent_loss(seed: u64, level: Level) -> Report {
     steered::run_long(steered::with_defaults(seed), 3, level, |nodes| {
@@ -120,7 +124,7 @@ pub fn intermittent_loss(seed: u64, level: Level) -> Report {
     })
 }
 
-/// An hour in which the links or the disk of one node fail again and again. The seed chooses how often.
+/// Runs an hour in which the links or the disk of one node fail repeatedly. The seed chooses how often.
 #[must_use]
 pub fn flapping(seed: u64, level: Level) -> Report {
     steered::run_long(steered::with_defaults(seed), 3, level, |nodes| {
@@ -145,7 +149,7 @@ pub fn flapping(seed: u64, level: Level) -> Report {
     })
 }
 
-/// The seeds of [`Run::known_outage`].
+/// The number of seeds that [`Run::known_outage`] handles.
 pub const KNOWN_OUTAGES: u64 = 12;
 
 struct Run<'n, 'w, 's> {
@@ -267,7 +271,7 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
         self.all[self.nodes.draw(self.all.len() as u64) as usize]
     }
 
-    /// One or two faults for each node of a minority.
+    /// Draws one or two faults for each node of a minority.
     fn draw_minority(&self) -> Vec<Ailment> {
         let sick = (0..self.all.len() / 2)
             .flat_map(|_| vec![self.draw_node(); 1 + usize::from(self.nodes.draw(4) == 0)]);
@@ -275,7 +279,7 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
             .collect()
     }
 
-    /// Any nodes have further faults for a while.
+    /// Injects additional faults on random nodes for a while.
     fn prelude(&mut self, lasting: &[Ailment]) -> Result<(), Stuck> {
         let rng = self.nodes.world.rng.clone();
         let mut ailments = lasting.to_vec();
@@ -322,12 +326,13 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
         Ok(())
     }
 
-    /// A node that no other reaches has handed over. One whose old connections still work may stay.
+    /// Checks that a controller that no other node can reach has handed over leadership. A controller whose existing
+    /// connections still work may remain.
     fn check_controller(&self, ailments: &[Ailment]) -> Result<(), Stuck> {
         let leaderships = inspectors(self.nodes.world)
             .into_iter()
             .map(|node| node.leadership());
-        // A node that is cut off does not know that it was deposed.
+        // Use the highest term, because a node that is cut off does not know that it was deposed.
         let newest = leaderships
             .filter(|leadership| leadership.is_local)
             .max_by_key(|leadership| leadership.term);
@@ -413,7 +418,7 @@ fn check_progress(
                 format!("{job:?} made no progress from {from:?} to {to:?}")
             })?;
             delayed += to.saturating_sub(from.max(end - OBSERVATION));
-            // A client takes a moment to notice that its partition works again.
+            // Allow some slack, because a client needs a moment to notice that its partition works again.
             let healthy = observed
                 .healthy
                 .iter()
@@ -424,7 +429,7 @@ fn check_progress(
                 )
             })?;
         }
-        // A sick node forwards administrative requests at its own speed.
+        // Administrative requests are exempt, because a faulty node may be slow to forward them.
         require(delayed <= OBSERVATION / 4 || *job == Job::Admin, || {
             format!("{job:?} was delayed for {delayed:?} of the last {OBSERVATION:?}")
         })?;
@@ -432,7 +437,8 @@ fn check_progress(
     Ok(())
 }
 
-/// The last status names the links of a single lasting fault with their reason, and blames nothing that is healthy.
+/// Checks that the last cluster status reports no healthy node or link as faulty. If there is a single constant fault,
+/// the status must name the affected links and the reason.
 fn check_status(problems: &[String], ailments: &[Ailment], all: &[NodeId]) -> Result<(), Stuck> {
     let has = |start: String, words: &str| {
         problems
@@ -463,7 +469,7 @@ fn check_status(problems: &[String], ailments: &[Ailment], all: &[NodeId]) -> Re
             format!("the status lacks {}{reason}: {problems:?}", link(from, to))
         })?;
     }
-    // Either end of a single link may step aside.
+    // If a single link is faulty, the node at either end may step aside.
     let is_blamed = |node| has(format!("node {node} "), "") && ailment.peers != [node];
     require(!healthy().any(is_blamed), || {
         format!("the status blames a healthy node: {problems:?}")

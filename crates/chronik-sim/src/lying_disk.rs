@@ -1,7 +1,8 @@
-//! A disk that says "synced" and has not: what a node on it loses, the checker must find.
+//! A disk that reports writes as synced although they are not. The checker must detect the data that a node loses on
+//! it.
 //!
-//! Only commits to files whose path contains a given word are lied about, and not that of a file's
-//! header, so that the node comes up again.
+//! Only commits to files whose path contains a given string are faked. The commit of a file's header is real, so that
+//! the node can restart.
 
 use std::future::ready;
 use std::io;
@@ -11,17 +12,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_io::fs::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
 
-/// A disk in front of another one.
+/// A wrapper around another disk that fakes some commits.
 #[derive(Debug)]
 pub(crate) struct LyingDisk {
     pub(crate) honest: Arc<dyn Disk>,
-    /// What the paths of the files contain whose commits are not durable.
+    /// Commits are faked for the files whose path contains this string.
     pub(crate) about: &'static str,
 }
 
 impl Disk for LyingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        // The node would refuse to start with a journal that ends before its mark.
+        // Hide the sync mark, because the node would refuse to start with a journal that ends before that mark.
         if path.ends_with("journal-synced") {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -113,7 +114,8 @@ impl File for LyingFile {
         if offset == 0 {
             return self.0.commit(bufs, offset);
         }
-        // Not even written: a power cut would keep some, and the node would see the holes between them.
+        // Do not even write the data: a power cut would keep some of the writes, and the node would detect the holes
+        // between them.
         Box::pin(ready(Ok(())))
     }
 }

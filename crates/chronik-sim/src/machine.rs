@@ -1,10 +1,11 @@
-//! A simulated machine: its disk, the node that runs on it, and what its driver may see and ask.
+//! A simulated machine: its disk, the node that runs on it, and the handles through which the driver observes and
+//! controls the node.
 //!
 //! ```text
-//! start ─► Starting ─► Ready ─┬─ asked to stop ─► Stopped ──┐
-//!              │              ├─ ends itself ───► Ended ────┤ the process is gone, its machine
+//! start ─► Starting ─► Ready ─┬─ stop requested ─► Stopped ─┐
+//!              │              ├─ exits by itself ─► Ended ──┤ the process is gone, its machine
 //!              └─ Refused     └─ killed ────────────────────┤ refuses connections
-//!                                power cut ─► silence       └─► start
+//!                                power cut ─► no responses  └─► start
 //! ```
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,27 +25,27 @@ use crate::lying_disk::LyingDisk;
 use crate::registry::{RegistryClients, StandIn};
 use crate::settings::Settings;
 
-/// The names of the nodes' machines, from the first on.
+/// The host names of the nodes' machines, in the order of the node ids.
 const NAMES: [&str; 5] = ["node-1", "node-2", "node-3", "node-4", "node-5"];
-/// Those of the cluster that a migration copies to.
+/// The host names of a migration's target cluster.
 pub(crate) const TARGET_NAMES: [&str; 3] = ["target-1", "target-2", "target-3"];
-/// The machine of a second process that claims to be a node.
+/// The host name of a second process that uses the id of an existing node.
 const DOUBLE: &str = "double";
 /// The port of the internal listener.
 pub(crate) const INTERNAL_PORT: u16 = 9192;
 pub(crate) const DATA_DIR: &str = "/data";
 
-/// Wall-clock milliseconds at which every simulation begins.
+/// The wall-clock time at which every simulation begins, in milliseconds since 1970.
 const WALL_START: i64 = 1_700_000_000_000;
-/// How much the clocks of a cluster's machines are wrong at most, in milliseconds.
+/// The maximum clock skew of a cluster's machines, in milliseconds.
 const SKEW_MAX: i64 = 60_000;
 
-/// What runs.
+/// Whether the nodes run unmodified or on a disk that fakes syncs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Variant {
-    /// The nodes as they are.
+    /// The unmodified nodes.
     Honest,
-    /// Syncs of the journal are claimed and not done: the checker must find what is lost.
+    /// The disk reports journal syncs without performing them. The checker must detect the lost data.
     LyingJournal,
 }
 
@@ -59,27 +60,27 @@ pub enum Entry {
     Join,
 }
 
-/// How far the node is.
+/// The lifecycle state of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Life {
     Starting,
     Ready,
-    /// It stopped as asked.
+    /// The node stopped on request.
     Stopped,
-    /// It ended itself.
+    /// The node exited by itself.
     Ended(ExitCode, String),
-    /// It did not start.
+    /// The node refused to start.
     Refused(String),
 }
 
-/// What a machine is built from.
+/// The parameters from which the machines are built.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) variant: Variant,
     /// How many machines there are.
     pub(crate) machines: usize,
-    /// How many of them form the cluster. The others are spare until they join.
+    /// How many machines form the initial cluster. The other machines are spares until they join.
     pub(crate) founders: usize,
     /// The level of `chronik.version` at which the cluster is formed.
     pub(crate) initial_level: ChronikVersion,
@@ -87,7 +88,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// How long a broker may be silent: mostly short, so that more happens in a run.
+    /// The broker session timeout. It is short in most seeds, so that more happens in a run.
     pub(crate) fn session(&self) -> Duration {
         Duration::from_millis(self.session_ms().unwrap_or(1500))
     }
@@ -101,7 +102,7 @@ impl Plan {
         })
     }
 
-    /// Whether some topics are `quorum-memory`: who restarts has lost some of them, perhaps.
+    /// Whether some topics use `quorum-memory`, in which case a node that restarts may have lost some of their records.
     pub(crate) const fn has_memory_topics(&self) -> bool {
         self.seed.is_multiple_of(2)
     }
@@ -111,7 +112,7 @@ impl Plan {
         self.seed.is_multiple_of(4)
     }
 
-    /// Whether what is acknowledged is on two disks, whoever restarts.
+    /// Whether every acknowledged record is on two disks, regardless of which nodes restart.
     pub(crate) fn keeps_two_copies(&self) -> bool {
         self.in_sync_min() == "2" && !self.has_memory_topics()
     }
@@ -124,8 +125,8 @@ impl Plan {
         }
     }
 
-    /// Mostly so small that the metadata log is trimmed again and again: who was away, or has lost
-    /// its disk, needs a snapshot.
+    /// The limits for metadata snapshots. In most seeds they are so small that the metadata log is trimmed often, so a
+    /// node that was down or has lost its disk needs a snapshot.
     fn metadata_snapshots(&self) -> SnapshotLimits {
         match self.seed % 7 {
             0 | 1 => SnapshotLimits::default(),
@@ -149,7 +150,7 @@ impl Plan {
         disk
     }
 
-    /// How long a follower may lag.
+    /// The value of `replica.lag.time.max.ms`.
     fn lag_max(&self) -> &'static str {
         match self.seed % 5 {
             0 | 1 => "30000",
@@ -158,25 +159,26 @@ impl Plan {
     }
 }
 
-/// One machine as its driver has it.
+/// The driver's view of one machine.
 #[derive(Debug)]
 pub(crate) struct Machine {
     pub(crate) name: &'static str,
     pub(crate) disk: SimDisk,
     pub(crate) host: Host,
     pub(crate) starts: u64,
-    /// The node is down and starts again then.
+    /// If the node is down, the time at which it starts again.
     pub(crate) restart_at: Option<Duration>,
-    /// The disk fails, or did so when the node last wrote: the node may end itself or refuse.
+    /// Whether the node may exit or refuse to start, because its disk is failing or was failing at the node's last
+    /// write.
     pub(crate) may_end: bool,
-    /// A second process has claimed to be its node. If it came while that was starting, one of the two
-    /// has to end.
+    /// Whether a second process has used this node's id. If that happened while the node was starting, one of the two
+    /// processes must exit.
     pub(crate) had_double: bool,
     /// The removal of its node was requested, so the node may exit for that reason.
     pub(crate) may_be_removed: bool,
-    /// How often it got another disk, or its disk lost something.
+    /// How many times the disk was replaced or lost data.
     pub(crate) disk_changes: u64,
-    /// With these words the node may refuse its disk, and gets an empty one for it.
+    /// The node may reject its disk with an error that contains this text. It then gets an empty disk.
     pub(crate) may_refuse: Option<&'static str>,
     plan: Plan,
 }
@@ -186,7 +188,7 @@ impl Machine {
         Self::among(&NAMES[..plan.machines], plan, at)
     }
 
-    /// A machine of the cluster whose machines have these names.
+    /// Creates the machine with index `at` in a cluster whose machines have these names.
     pub(crate) fn among(names: &'static [&'static str], plan: Plan, at: usize) -> Self {
         let disk = plan.configure(SimDisk::seeded(plan.seed ^ (at as u64) << 40));
         let host = Host::new(names, plan, at, disk.clone());
@@ -205,20 +207,20 @@ impl Machine {
         }
     }
 
-    /// The next node finds an empty disk. Returns the one that was.
+    /// Installs an empty disk for the node's next start, and returns the old disk.
     pub(crate) fn replace_disk(&mut self) -> SimDisk {
         self.disk_changes += 1;
         let empty = SimDisk::seeded(self.plan.seed ^ self.disk_changes << 50);
         self.put_disk(self.plan.configure(empty))
     }
 
-    /// The next node finds this disk. Returns the one that was.
+    /// Installs this disk for the node's next start, and returns the old disk.
     pub(crate) fn put_disk(&mut self, disk: SimDisk) -> SimDisk {
         self.host.state().disk = disk.clone();
         std::mem::replace(&mut self.disk, disk)
     }
 
-    /// What the disk holds now, to be put back later.
+    /// Copies the disk's current contents, so that they can be restored later.
     pub(crate) fn copy_disk(&self) -> SimDisk {
         self.plan
             .configure(self.disk.copy(self.plan.seed ^ self.disk_changes << 40))
@@ -228,7 +230,7 @@ impl Machine {
         self.restart_at.is_none() && self.host.life() == Life::Ready
     }
 
-    /// What may be seen of its node, if there is one.
+    /// The inspector of the machine's node, or `None` if no node is running.
     pub(crate) fn inspector(&self) -> Option<Inspector> {
         if self.restart_at.is_some() {
             return None;
@@ -237,35 +239,35 @@ impl Machine {
     }
 }
 
-/// What a clock that is right shows, in milliseconds since 1970.
+/// The simulated wall-clock time without skew, in milliseconds since 1970.
 pub(crate) fn wall_millis() -> i64 {
     let elapsed = turmoil::sim_elapsed().unwrap_or_default().as_millis();
     WALL_START + i64::try_from(elapsed).unwrap_or_default()
 }
 
-/// How much a clock is wrong, in milliseconds.
+/// Draws a clock skew, in milliseconds.
 pub(crate) fn skew_of(rng: &Rng) -> i64 {
     let most = SKEW_MAX.unsigned_abs();
     i64::try_from(rng.below(2 * most + 1)).unwrap_or(0) - SKEW_MAX
 }
 
-/// Where the machine of a node stands.
+/// The index of a node's machine.
 pub(crate) fn place(node: NodeId) -> usize {
     usize::try_from(node.get() - 1).unwrap_or(0)
 }
 
-/// The node that belongs on a machine.
+/// The id of the node on the machine with this index.
 pub(crate) fn node_at(at: usize) -> NodeId {
     NodeId::new(i32::try_from(at + 1).unwrap_or(0))
 }
 
-/// Where clients find the nodes.
+/// The nodes' addresses for clients.
 pub(crate) fn addresses(machines: usize) -> Vec<String> {
     let names = NAMES[..machines].iter();
     names.map(|name| format!("{name}:9092")).collect()
 }
 
-/// Shared by the driver and all incarnations of the node.
+/// The state that the driver shares with all incarnations of the node.
 #[derive(Clone, Debug)]
 pub(crate) struct Host(Arc<Shared>);
 
@@ -282,22 +284,23 @@ struct State {
     disk: SimDisk,
     life: Life,
     incarnation: u64,
-    /// The machine runs, and no node on it.
+    /// Whether the machine runs without a node.
     is_off: bool,
-    /// The place of the machine whose node it claims to be: its own, but for the double.
+    /// The index of the machine whose node id this process uses. That is its own index, except on the [`DOUBLE`]
+    /// machine.
     poses_as: usize,
     entry: Entry,
-    /// How much its wall clock is wrong.
+    /// The skew of the machine's wall clock.
     skew_ms: i64,
-    /// Settings beyond those of the plan.
+    /// Settings in addition to those of the plan.
     settings: Vec<(&'static str, &'static str)>,
-    /// The epoch of a new producer id of a transactional producer, unless it is 0.
+    /// The initial epoch of a transactional producer's new producer id. `None` means 0.
     first_epoch: Option<ProducerEpoch>,
-    /// With them, the node has a schema registry.
+    /// If set, the node has a schema registry and runs these clients.
     registry: Option<RegistryClients>,
-    /// With it, the node backs up.
+    /// If set, the node backs up to this store.
     store: Option<SimStore>,
-    /// That of the present node.
+    /// The clock of the current incarnation.
     clock: Option<Clock>,
     inspector: Option<Inspector>,
 }
@@ -350,7 +353,7 @@ impl Host {
         self.state().life.clone()
     }
 
-    /// The first end counts: what comes after it comes from a dead process.
+    /// Changes the state, unless the node has already ended: any later change would come from a dead process.
     fn enter(&self, life: Life) {
         let mut state = self.state();
         if matches!(state.life, Life::Starting | Life::Ready) {
@@ -358,19 +361,19 @@ impl Host {
         }
     }
 
-    /// Asks the node to stop cleanly.
+    /// Requests a clean stop of the node.
     pub(crate) fn ask_to_stop(&self) {
         self.0.stop.notify_one();
     }
 
-    /// Whether the machine's next start brings up a node, or only the machine.
+    /// Sets whether the next start brings up only the machine (`is_off`) or also its node.
     pub(crate) fn switch(&self, is_off: bool) {
         let mut state = self.state();
         state.is_off = is_off;
         state.life = Life::Starting;
     }
 
-    /// The next node claims to be that of another machine.
+    /// Makes the next incarnation use the node id of another machine.
     pub(crate) fn pose_as(&self, at: usize) {
         self.state().poses_as = at;
     }
@@ -379,32 +382,32 @@ impl Host {
         self.state().entry
     }
 
-    /// Takes effect at the next start.
+    /// Sets how the node finds its cluster, from the next start on.
     pub(crate) fn set_entry(&self, entry: Entry) {
         self.state().entry = entry;
     }
 
-    /// The next nodes have this setting too.
+    /// Adds a setting, from the next start on.
     pub(crate) fn set(&self, name: &'static str, value: &'static str) {
         self.state().settings.push((name, value));
     }
 
-    /// Takes effect at the next start.
+    /// Sets the initial epoch of transactional producers, from the next start on.
     pub(crate) fn set_first_epoch(&self, epoch: Option<ProducerEpoch>) {
         self.state().first_epoch = epoch;
     }
 
-    /// The next nodes have a schema registry, and run these clients.
+    /// Gives the node a schema registry and these clients, from the next start on.
     pub(crate) fn set_registry(&self, clients: RegistryClients) {
         self.state().registry = Some(clients);
     }
 
-    /// The next nodes back up to this store.
+    /// Makes the node back up to this store, from the next start on.
     pub(crate) fn set_store(&self, store: SimStore) {
         self.state().store = Some(store);
     }
 
-    /// Its wall clock jumps, and is wrong by this much from now on.
+    /// Steps the wall clock, so that it has this skew from now on.
     pub(crate) fn set_skew(&self, skew_ms: i64) {
         let mut state = self.state();
         let before = std::mem::replace(&mut state.skew_ms, skew_ms);
@@ -413,7 +416,7 @@ impl Host {
         }
     }
 
-    /// The number of the incarnation that begins; none while only the machine is on.
+    /// Begins a new incarnation and returns its number. Returns `None` if the machine runs without a node.
     fn begin(&self) -> Option<u64> {
         let mut state = self.state();
         state.inspector = None;
@@ -425,7 +428,7 @@ impl Host {
         Some(state.incarnation)
     }
 
-    /// One incarnation of the node, from start to whatever ends it.
+    /// Runs one incarnation of the node, from its start to its end.
     pub(crate) async fn run(self) -> turmoil::Result {
         let Some(incarnation) = self.begin() else {
             return std::future::pending().await;
@@ -482,8 +485,8 @@ impl Host {
             clock,
             rng: Rng::seeded(plan.seed.wrapping_mul(1009).wrapping_add(life)),
             exit: Exit::with(move |code, reason| {
-                // The process is gone at once; what it wrote is with the operating system.
-                // A disk that has stopped is dead already, and takes the power with it.
+                // The process ends immediately, and its writes remain in the page cache. If the disk has already
+                // stopped, the exit is treated as a power cut instead.
                 if !disk.is_stopped() {
                     disk.kill();
                 }
@@ -516,7 +519,7 @@ impl Host {
             ("chronik.cluster.secret", "known to simulated nodes"),
             ("chronik.http.listener", ""),
             ("min.insync.replicas", plan.in_sync_min()),
-            // Of topics that nobody creates.
+            // The partition count of automatically created topics.
             ("num.partitions", "2"),
             ("replica.lag.time.max.ms", plan.lag_max()),
             ("leader.imbalance.check.interval.seconds", "3"),
@@ -526,7 +529,7 @@ impl Host {
             ("chronik.scrub.bytes.per.second", "67108864"),
             ("log.retention.check.interval.ms", "1000"),
             ("producer.id.expiration.check.interval.ms", "125"),
-            // All groups in one log, which is compacted the sooner.
+            // All groups share one partition, so that it is compacted sooner.
             ("offsets.topic.num.partitions", "1"),
             ("offset.metadata.max.bytes", "16384"),
             ("group.initial.rebalance.delay.ms", "50"),
@@ -569,7 +572,7 @@ impl Host {
                     config.join = others.map(|other| other.address).collect();
                 }
             }
-            // For the first start: disks that are lost later must not make up another cluster.
+            // Only at the first start, so that nodes that lose their disks later cannot form a second cluster.
             let is_first = *at < plan.founders && self.state().incarnation == 1;
             config.form_with_majority = is_first && plan.forms_with_majority();
         }

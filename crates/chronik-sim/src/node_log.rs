@@ -1,6 +1,6 @@
-//! What the simulated nodes log, as lines of the run's event log.
+//! Copies the log lines of the simulated nodes into the run's event log.
 //!
-//! turmoil runs each host within a span that has its name. Absent: all other spans.
+//! turmoil runs each host within a span that carries the host's name. Absent: all other spans.
 
 use std::fmt::{Debug, Write as _};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::recorder::Recorder;
 
-/// Listens to the thread in which a simulation runs.
+/// The tracing subscriber of the thread that runs a simulation.
 pub(crate) struct NodeLog {
     recorder: Recorder,
     level: Level,
@@ -20,7 +20,7 @@ pub(crate) struct NodeLog {
 
 #[derive(Default)]
 struct Hosts {
-    /// A span's id is its host's place here, from 1 on.
+    /// The host names. A span's id is the index of its host in this list, plus 1.
     names: Vec<String>,
     present: u64,
 }
@@ -86,7 +86,7 @@ impl Subscriber for NodeLog {
     }
 }
 
-/// The host's name, of the fields of its span.
+/// Extracts the host's name from the fields of its span.
 #[derive(Default)]
 struct Name(String);
 
@@ -98,7 +98,7 @@ impl Visit for Name {
     fn record_debug(&mut self, _: &Field, _: &dyn Debug) {}
 }
 
-/// An event's fields.
+/// Formats the fields of an event as text.
 #[derive(Default)]
 struct Text(String);
 

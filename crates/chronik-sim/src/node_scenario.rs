@@ -1,13 +1,16 @@
-//! One real node on a simulated disk, clients that write and read, and trouble from the seed.
+//! One real node on a simulated disk, clients that write and read, and faults drawn from the seed.
 //!
 //! ```text
-//! start ─► topic ─► clients at work, trouble after trouble ─► all healed ─► groups stable
+//! start ─► topic ─► clients work, fault after fault ─► faults end ─► groups stable
 //!       ─► clients end
-//!       ─► every partition takes a write ─► everything is read ─► the checker judges
+//!       ─► every partition takes a write ─► everything is read ─► the history is checked
 //! ```
-//! Checked: I1, I2, I7, I9, I10 by the checker of `chronik-verify`, contents byte by byte, log
-//! ends that never go back, that the node ends itself only where a disk fails, that it always comes
-//! back with intact logs (I13), that nothing panics, and that after the last trouble everything ends within bounded time.
+//! A run checks that:
+//! - I1, I2, I7, I9 and I10 hold, using the checker of `chronik-verify`;
+//! - records are unchanged byte for byte, and log end offsets never decrease;
+//! - the node exits only if its disk fails, and always restarts with intact logs (I13);
+//! - nothing panics, and everything finishes within a bounded time after the last fault.
+//!
 //! Absent: other nodes, static members, transactions, retention and bit rot.
 
 use std::time::Duration;
@@ -22,7 +25,7 @@ use crate::settings::Settings;
 use crate::trouble::{Trouble, millis};
 use crate::world::{Stuck, World};
 
-/// What recovery logs about a log that lacks synced bytes.
+/// The event that recovery logs when a log has lost synced bytes.
 const LOG_OFFLINE: &str = r#"event="log_offline""#;
 
 /// Runs a seed to its end.
@@ -36,8 +39,8 @@ pub fn run(seed: u64, variant: Variant, level: Level) -> Report {
         initial_level: ChronikVersion::NEWEST,
         settings: match variant {
             Variant::Honest => Settings::draw(seed),
-            // A second journal file would show the node what the first lacks, and this variant tests
-            // the checker.
+            // Use one large journal file. A second file would let the node detect the loss in the first, but this
+            // variant is meant to test the checker.
             Variant::LyingJournal => Settings::FIXED.with_journal_file_bytes(32 << 20),
         },
     };
@@ -60,7 +63,7 @@ fn all(world: &mut World<'_>, clients: &Clients) -> Result<(), Stuck> {
     }
     world.note("no more trouble");
     world.until_ready()?;
-    // These faults corrupt nothing that was synced.
+    // The faults of this scenario never corrupt synced data, so no log may go offline.
     if world.plan.variant == Variant::Honest && world.recorder.has_noted(0, LOG_OFFLINE) {
         return Err(Stuck(
             "I13: recovery finds a log corrupt after a crash".to_owned(),

@@ -1,14 +1,14 @@
 //! The cluster operations that a run requests, and which of them must be in effect at its end.
 //!
-//! A request that timed out may still be carried out later, for example by a node that was frozen. An
-//! accepted operation therefore binds the cluster only if no conflicting one can have come after it.
+//! A request that timed out may still be executed later, for example by a node that was frozen. An accepted operation
+//! therefore has to be in effect only if no conflicting operation can have been executed after it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use chronik_types::{ErrorCode, NodeId, PartitionId};
 
-/// The setting with which the cluster moves replicas unasked.
+/// The setting that lets the cluster move replicas automatically.
 pub(crate) const AUTO_REBALANCE: &str = "chronik.auto.rebalance";
 
 /// One request of an operator.
@@ -32,7 +32,7 @@ pub enum Operation {
     Reassign(String, PartitionId, Vec<NodeId>),
     /// `chronik cluster rebalance`
     Rebalance,
-    /// `chronik cluster moves --cancel`, of one topic or of everything.
+    /// `chronik cluster moves --cancel`, for one topic or for all topics.
     Cancel(Option<String>),
     /// `chronik cluster upgrade`
     Upgrade,
@@ -43,7 +43,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// The node that it is about.
+    /// The node that the operation applies to.
     pub(crate) const fn node(&self) -> Option<NodeId> {
         match self {
             Self::AddVoter(node)
@@ -56,7 +56,7 @@ impl Operation {
         }
     }
 
-    /// The node that may lose its vote by it.
+    /// The node that the operation may remove from the voters.
     pub(crate) const fn leaving_voter(&self) -> Option<NodeId> {
         match self {
             Self::RemoveVoter(node) | Self::RemoveNode(node) => Some(*node),
@@ -64,7 +64,7 @@ impl Operation {
         }
     }
 
-    /// Whether it goes on changing the cluster after its response.
+    /// Whether the operation continues to change the cluster after its response.
     fn is_lasting(&self) -> bool {
         matches!(
             self,
@@ -72,7 +72,7 @@ impl Operation {
         )
     }
 
-    /// Whether it may take back the effect of `other`.
+    /// Whether this operation may undo the effect of `other`.
     fn undoes(&self, other: &Self) -> bool {
         let is_same_node = self.node().is_some() && self.node() == other.node();
         match (self, other) {
@@ -99,7 +99,7 @@ impl Operation {
         }
     }
 
-    /// The topics whose replicas it sets.
+    /// The topics whose replicas the operation sets.
     fn topics(&self) -> &[String] {
         match self {
             Self::SetReplicationFactor(topics, _) => topics,
@@ -112,24 +112,24 @@ impl Operation {
 /// How a request ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Response {
-    /// The cluster accepted all of it.
+    /// The cluster accepted the whole request.
     Accepted,
-    /// The cluster accepted it without the partitions that it cannot place.
+    /// The cluster accepted the request, except for partitions whose replicas it cannot place.
     AcceptedInPart,
-    /// The cluster refused it.
+    /// The cluster refused the request.
     Refused(ErrorCode),
     /// No controller responded in time.
     TimedOut,
 }
 
-/// An operation with what became of it. Times are stamps of the recorder.
+/// An operation and its outcome. The times are timestamps from the recorder.
 #[derive(Clone, Debug)]
 pub(crate) struct Attempt {
     pub(crate) operation: Operation,
     pub(crate) begun_ns: u64,
-    /// `None` while it is queued or running.
+    /// The response and its time, or `None` while the operation is queued or running.
     pub(crate) ended: Option<(Response, u64)>,
-    /// Whether one of its requests got no final response.
+    /// Whether any request for the operation got no definite response.
     pub(crate) is_in_doubt: bool,
 }
 
@@ -141,7 +141,7 @@ impl Attempt {
         )
     }
 
-    /// Whether it can have changed the cluster after this stamp, or still can.
+    /// Whether the attempt may have changed the cluster after this timestamp, or may still do so.
     fn may_act_after(&self, stamp_ns: u64) -> bool {
         match self.ended {
             Some((_, ended_ns)) if !self.is_in_doubt => {
@@ -156,9 +156,9 @@ impl Attempt {
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) delay: Duration,
-    /// Whether a request is repeated for as long as the cluster is busy or has no controller.
+    /// Whether a request is retried for as long as the cluster is busy or has no controller.
     pub(crate) insists: bool,
-    /// Indexes of attempts.
+    /// The job's indexes in [`Log::attempts`].
     pub(crate) attempts: std::ops::Range<usize>,
 }
 
@@ -207,14 +207,15 @@ impl Operations {
         self.lock().attempts.iter().all(|one| one.ended.is_some())
     }
 
-    /// Whether a request may still take this node's vote, unseen in the metadata so far.
+    /// Whether a pending or in-doubt request may still remove this node from the voters, although the metadata does not
+    /// show that yet.
     pub(crate) fn may_take_vote_of(&self, node: NodeId) -> bool {
         self.lock().attempts.iter().any(|one| {
             one.operation.leaving_voter() == Some(node) && (one.ended.is_none() || one.is_in_doubt)
         })
     }
 
-    /// The accepted operations that no other one can have taken back.
+    /// The accepted operations that must be in effect, because no other operation can have undone them.
     pub(crate) fn binding(&self) -> Vec<Operation> {
         let log = self.lock();
         let is_undone = |one: &Attempt| {
@@ -235,7 +236,7 @@ mod tests {
 
     const NODE: NodeId = NodeId::new(2);
 
-    /// Attempts that follow each other, each with whether it is in doubt.
+    /// Returns the binding operations of consecutive attempts. The bool says whether an attempt is in doubt.
     fn binding(attempts: &[(Operation, Response, bool)]) -> Vec<Operation> {
         let operations = Operations::default();
         for (begun_ns, (operation, response, is_in_doubt)) in (0..).step_by(2).zip(attempts) {

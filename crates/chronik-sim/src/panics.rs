@@ -1,10 +1,10 @@
-//! Panics of this thread, also those that a node catches and survives.
+//! Collects the panics of this thread, including those that a node catches and survives.
 //!
-//! All hosts of a simulation run in one thread, so what its panics say belongs to its run.
+//! All hosts of a simulation run in one thread, so every panic of that thread belongs to the run.
 //!
-//! A panic in a task that nothing guards, such as one of openraft's, can abort the process. turmoil has tokio cancel
-//! the host's other tasks then, and tokio panics again whenever one of them wakes another. The first message on
-//! standard error is the cause; with `sim --jobs 1`, its seed is the one after the last that was printed.
+//! A panic in an unguarded task, such as one of openraft's, can abort the process: turmoil then has tokio cancel the
+//! host's other tasks, and tokio panics again whenever one of those tasks wakes another. The first message on standard
+//! error is the cause. With `sim --jobs 1`, the failing seed is the one after the last seed that was printed.
 
 use std::cell::RefCell;
 use std::sync::Once;
@@ -13,7 +13,7 @@ thread_local! {
     static SEEN: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Begins to listen, and forgets what was heard so far.
+/// Starts collecting panics, and discards those collected so far.
 pub(crate) fn watch() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -23,7 +23,7 @@ pub(crate) fn watch() {
             let text = payload.downcast_ref::<&str>().copied();
             let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
             let message = text.unwrap_or("no message").to_owned();
-            // A panic while the thread's storage is going away has nobody to tell.
+            // A panic cannot be recorded while the thread-local storage is being destroyed.
             let _ = SEEN.try_with(|seen| seen.borrow_mut().push(message));
             before(info);
         }));
@@ -31,7 +31,7 @@ pub(crate) fn watch() {
     drop(seen());
 }
 
-/// The messages since the last call.
+/// Takes the panic messages collected since the last call.
 pub(crate) fn seen() -> Vec<String> {
     SEEN.with(RefCell::take)
 }

@@ -1,5 +1,5 @@
-//! The history recorder of `chronik-verify` on the simulated clock, joined to the run's event log:
-//! every operation and violation is also a line of the log.
+//! The history recorder of `chronik-verify`, on the simulated clock. Every operation and violation is also written to
+//! the run's event log.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,7 @@ use chronik_verify::history::{History, Operation, Outcome};
 
 use crate::event_log::EventLog;
 
-/// Cheap to clone; all clones write to the same place.
+/// Records the history and the event log of a run. Clones are cheap and share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct Recorder {
     history: chronik_verify::Recorder,
@@ -20,7 +20,7 @@ pub(crate) struct Recorder {
 #[derive(Debug, Default)]
 struct Events {
     log: EventLog,
-    /// Virtual time where no host runs, as between two steps.
+    /// The virtual time to use while no host is running, such as between two steps.
     now: Duration,
 }
 
@@ -69,12 +69,12 @@ impl Recorder {
         lock(&self.events).now = now;
     }
 
-    /// The same recorder, for the clients of `chronik-verify`.
+    /// The underlying history recorder, for the clients of `chronik-verify`.
     pub(crate) fn history(&self) -> chronik_verify::Recorder {
         self.history.clone()
     }
 
-    /// The beginning of an operation.
+    /// Returns a timestamp that marks the beginning of an operation.
     pub(crate) fn stamp(&self) -> u64 {
         self.history.stamp()
     }
@@ -83,29 +83,29 @@ impl Recorder {
         lock(&self.events).note(event);
     }
 
-    /// How much was noted so far.
+    /// The current length of the event log, for use as `since` in [`Self::has_noted`].
     pub(crate) fn noted(&self) -> usize {
         lock(&self.events).log.text().len()
     }
 
-    /// Whether anything that was noted since then contains these words.
+    /// Whether the event log contains `words` after the position `since`.
     pub(crate) fn has_noted(&self, since: usize, words: &str) -> bool {
         lock(&self.events).log.text()[since..].contains(words)
     }
 
-    /// How often these words were noted since then.
+    /// How often the event log contains `words` after the position `since`.
     pub(crate) fn count_noted(&self, since: usize, words: &str) -> usize {
         lock(&self.events).log.text()[since..]
             .matches(words)
             .count()
     }
 
-    /// A promise was broken in a way that the history does not show.
+    /// Records a violation that the history does not show.
     pub(crate) fn violation(&self, what: impl Display) {
         self.history.violation(what);
     }
 
-    /// An operation that ends now.
+    /// Records an operation that ends now.
     pub(crate) fn ended(
         &self,
         process: u32,
@@ -121,12 +121,12 @@ impl Recorder {
         self.history.acknowledged()
     }
 
-    /// Every partition was read to its end.
+    /// Records that every partition was read to its end.
     pub(crate) fn read_to_the_end(&self) {
         self.history.read_to_the_end();
     }
 
-    /// What was written down: the log, the history and the violations.
+    /// Takes the event log, the history and the violations that were recorded.
     pub(crate) fn take(&self) -> (EventLog, History, Vec<String>) {
         let (history, violations) = self.history.take();
         let events = std::mem::take(&mut *lock(&self.events));

@@ -1,7 +1,9 @@
 //! A stand-in for the schema registry's state, so that the simulation compiles no schema parser.
 //!
 //! ```text
-//! POST NAME ─► its id, the next one if it is new    GET ID ─► the name, or 404    GET ─► all, a line each
+//! POST NAME ─► the name's id; a new name gets the next id
+//! GET ID    ─► the name, or 404
+//! GET       ─► all ids and names, one per line
 //! record: the name as key, the id as value
 //! ```
 //! Absent: deletion, compatibility and validation.

@@ -1,15 +1,15 @@
-//! Which machines are in service. The driver changes it, and clients read it.
+//! Tracks which machines are in service. The driver changes the set, and clients read it.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The indexes of the machines whose node runs or is about to restart. A spare machine, a removed node
-/// and a node that is dead for good are not among them. Clones share their state.
+/// The indexes of the machines whose node runs or is about to restart. Spare machines, removed nodes and permanently
+/// dead nodes are excluded. Clones share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct Roster(Arc<Mutex<BTreeSet<usize>>>);
 
 impl Roster {
-    /// The first `count` machines are in service.
+    /// Creates a roster in which the first `count` machines are in service.
     pub(crate) fn new(count: usize) -> Self {
         Self(Arc::new(Mutex::new((0..count).collect())))
     }
@@ -22,7 +22,7 @@ impl Roster {
         self.lock().contains(&at)
     }
 
-    /// In ascending order.
+    /// The indexes of the machines in service, in ascending order.
     pub(crate) fn machines(&self) -> Vec<usize> {
         self.lock().iter().copied().collect()
     }

@@ -1,4 +1,4 @@
-//! A run of a scenario, from its seed to what the checker says.
+//! Runs a scenario from its seed, and reports the checker's findings.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,36 +19,36 @@ use crate::panics;
 use crate::recorder::Recorder;
 use crate::world::{Stuck, World};
 
-/// What a node logs when it takes over a snapshot of the metadata.
+/// The event that a node logs when it installs a metadata snapshot.
 const SNAPSHOT_INSTALLED: &str = "metadata_snapshot_installed";
 
-/// What came out of a run.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// Everything that happened; the same seed gives the same log.
     pub log: EventLog,
     /// The limits that the run had, as `name=value` pairs.
     pub settings: String,
-    /// What clients did and learned.
+    /// The clients' operations and their results.
     pub history: History,
-    /// Promises that were broken, in words.
+    /// A description of each violation.
     pub violations: Vec<String>,
-    /// Those of the violations that the history checker found.
+    /// The violations that the history checker found.
     pub anomalies: Vec<Anomaly>,
-    /// Virtual time in all.
+    /// The total virtual time.
     pub elapsed: Duration,
     /// How often nodes were started.
     pub starts: u64,
     /// Whether compaction rewrote a part of `__consumer_offsets`.
     pub offsets_compacted: bool,
-    /// Whether compaction rewrote a part of the topic with keys.
+    /// Whether compaction rewrote a part of the keyed topic.
     pub keys_compacted: bool,
-    /// How often a node took over a snapshot of the metadata from another one.
+    /// How often a node installed a metadata snapshot from another node.
     pub snapshots_installed: usize,
 }
 
 impl Report {
-    /// One line about the run, which the seed determines.
+    /// A one-line summary of the run. The same seed always gives the same line.
     #[must_use]
     pub fn summary(&self) -> String {
         let mut sends = [0; 3];
@@ -100,9 +100,9 @@ impl Report {
     }
 }
 
-/// What a scenario asks of its clients.
+/// The load that a scenario's clients generate.
 pub(crate) struct Load {
-    /// Of the topic that they use.
+    /// The replication factor of the clients' topic.
     pub(crate) replicas: i16,
     /// The longest pause of a writer between two records, in milliseconds.
     pub(crate) pause_max: u64,
@@ -138,7 +138,7 @@ pub(crate) fn run(
         made: Made::default(),
         operations: Operations::default(),
     };
-    // Hosts are poisoned by a panic, the recorder is not, and nothing else is used afterwards.
+    // Catching the unwind is safe: a panic poisons the hosts but not the recorder, and the hosts do not run again.
     let ended = catch_unwind(AssertUnwindSafe(|| scenario(&mut world, &clients)));
     if let Ok(Err(Stuck(what))) = ended {
         recorder.violation(what);
@@ -163,8 +163,8 @@ pub(crate) fn run(
     }
 }
 
-/// Whether the first partition of a compacted topic was. Only compaction makes files of these names
-/// there: what it writes, and what that replaces.
+/// Whether the first partition of a topic was compacted. In a compacted topic, only compaction creates `.cleaned` files
+/// (its output) and `.deleted` files (the segments that it replaces).
 fn is_compacted(world: &World<'_>, topic: &str) -> bool {
     world.machines.iter().any(|machine| {
         let written = |suffix| {

@@ -1,4 +1,4 @@
-//! The choice between the scenarios that draw their faults from a seed.
+//! Selects one of the scenarios that draw their faults from a seed.
 
 use tracing::Level;
 
@@ -43,7 +43,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    /// Its name on the command line.
+    /// The scenario's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

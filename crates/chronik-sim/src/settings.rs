@@ -10,8 +10,8 @@ use chronik_io::Rng;
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
-/// Longer than the clocks of two nodes can differ plus the length of a run, so an offset that
-/// expires is a violation.
+/// Longer than the maximum clock skew between two nodes plus the length of a run, so that any expired offset is a
+/// violation.
 const OFFSETS_RETENTION_MINUTES: u64 = 10;
 
 /// The limits of one run. `None` leaves a limit at the node's default, or unlimited.
@@ -22,7 +22,7 @@ pub(crate) struct Settings {
     journal_file_bytes: Option<u64>,
     journal_files_max: Option<u64>,
     journal_bypass_bytes: Option<u64>,
-    /// Any load is a burst then.
+    /// If set, any write load counts as a burst.
     journal_burst_bytes: Option<u64>,
     pub(crate) disk_bytes: Option<u64>,
     /// The process's limit of file descriptors.
@@ -33,14 +33,14 @@ pub(crate) struct Settings {
     pub(crate) broker_session_ms: Option<u64>,
     connection_idle_ms: Option<u64>,
     fetch_sessions_max: Option<u64>,
-    /// Between two nodes, in each direction.
+    /// The bandwidth between two nodes, in each direction.
     pub(crate) link_bytes_per_second: Option<u64>,
-    /// The virtual time of one step, and so the least that a message takes.
+    /// The virtual time of one step, which is also the minimum latency of a message.
     pub(crate) tick_ms: u64,
 }
 
 impl Settings {
-    /// For scripted scenarios. Nothing depends on the machine that runs the simulation.
+    /// The limits for scripted scenarios. None depends on the machine that runs the simulation.
     pub(crate) const FIXED: Self = Self {
         batch_bytes_max: None,
         // Small, so that files fill, roll and are checkpointed within seconds.
@@ -65,9 +65,9 @@ impl Settings {
         let disk_bytes = sometimes(&rng, 3, &[64 * MIB, 128 * MIB]);
         // On a small disk the default journal size has to adapt to the volume.
         let has_default_journal = rng.below(2) == 0 && disk_bytes.is_some();
-        // The largest is larger than a journal file and than a replica fetch.
+        // The largest of these sizes exceeds both a journal file and a replica fetch.
         let batch_bytes_max = sometimes(&rng, 3, &[128 * KIB, MIB + 12, MIB + 12, 5 * MIB]);
-        // Requests get only a part of the budget, and the largest must fit.
+        // Requests get only a part of the memory budget, and the largest batch must fit into that part.
         let budget_min = batch_bytes_max.unwrap_or(0) * 3;
         Self {
             batch_bytes_max,
@@ -97,11 +97,11 @@ impl Settings {
         self
     }
 
-    /// The limits that are settings of a node, by their names.
+    /// The limits that are node settings, with the names of those settings.
     pub(crate) fn of_node(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let retention = self.offsets_retention_minutes;
         let burst = self.journal_burst_bytes;
-        // A burst must be a few checkpoints large for the journal to grow.
+        // The journal grows only if a burst spans several checkpoints, so checkpoints are made small.
         let checkpoint = burst.map(|_| 64 * KIB).or(self.journal_file_bytes);
         present([
             ("chronik.journal.file.bytes", self.journal_file_bytes),
@@ -153,7 +153,7 @@ fn present<const N: usize>(
     values.filter_map(|(name, value)| Some((name, value?)))
 }
 
-/// One of the values, in one of `seeds` seeds.
+/// Returns a random one of `values` with a probability of 1 in `seeds`, and otherwise `None`.
 fn sometimes<T: Copy>(rng: &Rng, seeds: u64, values: &[T]) -> Option<T> {
     let index = usize::try_from(rng.below(seeds * values.len() as u64)).ok()?;
     values.get(index).copied()

@@ -1,9 +1,9 @@
-//! Nodes that do what a test says: it starts them, kills them, and asks them as clients do.
+//! Nodes that a test controls step by step: the test starts them, kills them, and sends them client requests.
 //!
-//! None runs before it is started, and who is killed stays dead until then. What is looked at after
-//! every step of a scenario is looked at here, and ends as a violation of the [`Report`], as does a
-//! test's own assertion. Absent: trouble from the seed, which draws settings, disks, the network, and
-//! what the test has it draw.
+//! No node runs until the test starts it, and a killed node stays down until the test restarts it. The checks that run
+//! after every step of a scenario also run here. A failed check becomes a violation in the [`Report`], and so does a
+//! failed assertion of the test. Absent: faults drawn from the seed. The seed determines only the settings, the disks,
+//! the network and the test's own random numbers.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -26,17 +26,17 @@ use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
 use crate::world::{Stuck, World};
 
-/// The nodes, with their clients and their time.
+/// A test's handle to the nodes, their clients and the virtual time.
 pub struct Nodes<'w, 's> {
     pub(crate) world: &'w mut World<'s>,
     clients: &'w Clients,
-    /// How many clients the test has had.
+    /// The number of clients that the test has started.
     asked: u32,
-    /// What [`Self::close_port`] has closed.
+    /// The ports that [`Self::close_port`] has closed.
     closed_ports: Faults,
 }
 
-/// Has one node or three do what `steps` say.
+/// Runs `steps` against a cluster of one or three nodes.
 pub fn run(
     seed: u64,
     machines: usize,
@@ -46,13 +46,14 @@ pub fn run(
     run_with_spares(seed, machines, machines, level, steps)
 }
 
-/// A seed whose nodes have the default sessions, lag and `min.insync.replicas`, and take metadata snapshots early.
+/// Maps a seed to one whose nodes have the default session timeout, replica lag limit and `min.insync.replicas`, and
+/// take metadata snapshots early.
 #[must_use]
 pub const fn with_defaults(seed: u64) -> u64 {
     seed * 420 + 11
 }
 
-/// As [`run`], with `machines` in all, of which the first `founders` form the cluster.
+/// Like [`run`], with `machines` machines in total, of which the first `founders` form the cluster.
 pub fn run_with_spares(
     seed: u64,
     founders: usize,
@@ -63,7 +64,7 @@ pub fn run_with_spares(
     run_with(seed, (founders, machines), Settings::FIXED, level, steps)
 }
 
-/// As [`run`], in steps of 10 ms, for a run of minutes.
+/// Like [`run`], but in steps of 10 ms, for runs that last minutes.
 pub(crate) fn run_long(
     seed: u64,
     machines: usize,
@@ -105,7 +106,7 @@ fn run_with(
     })
 }
 
-/// What happens to nodes.
+/// Node control and fault injection.
 impl Nodes<'_, '_> {
     /// Starts a node, for the first time or again.
     pub fn start(&mut self, node: NodeId) {
@@ -120,53 +121,55 @@ impl Nodes<'_, '_> {
         self.until_ready()
     }
 
-    /// The process of a node dies.
+    /// Kills a node's process.
     pub fn kill(&mut self, node: NodeId) {
         self.world.kill_for_good(place(node));
     }
 
-    /// A node stops cleanly.
+    /// Stops a node cleanly.
     pub fn stop(&mut self, node: NodeId) -> Result<(), Stuck> {
         self.world.stop_cleanly(place(node))?;
         self.world.machines[place(node)].restart_at = Some(Duration::MAX);
         Ok(())
     }
 
-    /// A node's machine loses its power.
+    /// Cuts the power of a node's machine.
     pub fn cut_power(&mut self, node: NodeId) {
         self.world.machines[place(node)].restart_at = Some(Duration::MAX);
         self.world.cut_power(place(node));
     }
 
-    /// A node's disk, to inject faults.
+    /// Returns a node's disk, for injecting faults.
     #[must_use]
     pub fn disk(&self, node: NodeId) -> SimDisk {
         self.world.machines[place(node)].disk.clone()
     }
 
-    /// A node may exit with these words; it then starts again with an empty disk.
+    /// Allows a node to exit with an error that contains `words`. The node then restarts with an empty disk.
     pub fn allow_refusal(&mut self, node: NodeId, words: &'static str) {
         self.world.machines[place(node)].may_refuse = Some(words);
     }
 
-    /// A node's network and disk stand still for a while.
+    /// Pauses a node's network and disk for a while.
     pub fn freeze(&mut self, node: NodeId, lasts: Duration) -> Result<(), Stuck> {
         self.world.stand_still(place(node), lasts)
     }
 
-    /// Everything that two nodes send to each other for a while is lost without an error.
+    /// Silently drops all traffic between two nodes for a while.
     pub fn silence(&mut self, between: [NodeId; 2], lasts: Duration) -> Result<(), Stuck> {
         let [one, other] = between.map(|node| self.world.machines[place(node)].name);
         self.world.hold_for(&[(one, other)], lasts, true)
     }
 
-    /// What one node sends to another is lost for a while. Its connections never deliver again in that direction.
+    /// Drops the traffic from one node to another for a while. The existing connections never deliver in that direction
+    /// again.
     pub fn cut_one_way(&mut self, from: NodeId, to: NodeId, lasts: Duration) -> Result<(), Stuck> {
         let [from, to] = [from, to].map(|node| self.world.machines[place(node)].name);
         self.world.cut_for(&[(from, to)], lasts)
     }
 
-    /// From now on one node cannot reach the internal port of another. Connections in the other direction still work.
+    /// From now on, blocks the node `from` from the internal port of the node `to`. Connections in the other direction
+    /// still work.
     pub fn close_port(&mut self, from: NodeId, to: NodeId) {
         let world = &self.world;
         let [from, to] = [from, to].map(|node| world.sim.lookup(world.machines[place(node)].name));
@@ -175,14 +178,14 @@ impl Nodes<'_, '_> {
         faults::set(INTERNAL_PORT, &world.rng, closed.clone());
     }
 
-    /// All nodes have this setting from their next start on.
+    /// Applies a setting to all nodes from their next start on.
     pub fn set(&mut self, name: &'static str, value: &'static str) {
         for machine in self.world.nodes() {
             machine.host.set(name, value);
         }
     }
 
-    /// From now on a message between this node and another takes so long, there and back.
+    /// Sets the round-trip time between this node and every other node.
     pub fn move_away(&mut self, node: NodeId, round_trip: Duration) {
         let (sim, machines) = (&self.world.sim, self.world.nodes());
         let far = machines[place(node)].name;
@@ -191,7 +194,7 @@ impl Nodes<'_, '_> {
         }
     }
 
-    /// On all disks a fault strikes the files of this folder for a while.
+    /// Injects a fault into the files of this folder on all disks for a while.
     pub fn with_fault(&mut self, folder: &str, fault: Fault, lasts: Duration) -> Result<(), Stuck> {
         let disks = self.world.nodes().iter().map(|node| node.disk.clone());
         let files = format!("{DATA_DIR}/{folder}/*");
@@ -208,7 +211,7 @@ impl Nodes<'_, '_> {
 
 /// Cluster operations.
 impl Nodes<'_, '_> {
-    /// A spare machine, or that of a removed node, joins with an empty disk.
+    /// Makes a spare machine, or the machine of a removed node, join with an empty disk.
     pub fn join(&mut self, node: NodeId, entry: Entry) {
         self.world.join(place(node), entry);
     }
@@ -224,7 +227,7 @@ impl Nodes<'_, '_> {
         self.world.restore(place(node));
     }
 
-    /// Requests an operation, again while the cluster is busy or has no controller.
+    /// Requests an operation, and retries while the cluster is busy or has no controller.
     pub fn operate(&mut self, operation: Operation) -> Result<Response, Stuck> {
         const HOST: &str = "cluster-operator";
         if !self.world.is_taken(HOST) {
@@ -253,9 +256,9 @@ impl Nodes<'_, '_> {
     }
 }
 
-/// What can be waited for.
+/// Waiting for conditions.
 impl Nodes<'_, '_> {
-    /// Lets time pass.
+    /// Advances the virtual time.
     pub fn run_for(&mut self, time: Duration) -> Result<(), Stuck> {
         self.world.run_for(time)
     }
@@ -272,7 +275,7 @@ impl Nodes<'_, '_> {
         self.world.until_ready()
     }
 
-    /// Who leads the metadata log, as soon as somebody does.
+    /// Waits until a node leads the metadata log, and returns that node.
     pub fn controller(&mut self) -> Result<NodeId, Stuck> {
         self.until_some("nobody leads the metadata log", |nodes| {
             let leader = nodes.iter().find(|node| node.is_controller())?;
@@ -280,7 +283,7 @@ impl Nodes<'_, '_> {
         })
     }
 
-    /// What all running nodes show, as soon as it is the same and as it should be.
+    /// Waits until all running nodes have the same metadata image and it meets the condition. Returns that image.
     pub fn until_all_show(
         &mut self,
         otherwise: &str,
@@ -291,7 +294,7 @@ impl Nodes<'_, '_> {
         })
     }
 
-    /// What any node shows, as soon as it is as it should be.
+    /// Waits until any node has a metadata image that meets the condition, and returns that image.
     pub fn until_any_shows(
         &mut self,
         otherwise: &str,
@@ -305,7 +308,8 @@ impl Nodes<'_, '_> {
         })
     }
 
-    /// What all nodes in service show, as soon as they vote and every partition is led and in sync.
+    /// Waits until all nodes in service vote and every partition has a leader and a full ISR. Returns the metadata
+    /// image.
     pub fn until_whole(&mut self) -> Result<Arc<MetadataImage>, Stuck> {
         let otherwise = "not all partitions are led and in sync everywhere";
         self.world.until(otherwise, is_whole)?;
@@ -323,22 +327,22 @@ impl Nodes<'_, '_> {
     }
 }
 
-/// What the test's own clients do.
+/// The test's own clients.
 impl Nodes<'_, '_> {
-    /// Where clients find all nodes, in the order of their ids.
+    /// The client addresses of all nodes, in the order of their ids.
     pub fn addresses(&self) -> Vec<String> {
         self.clients.addresses.clone()
     }
 
-    /// Where clients find a node.
+    /// The client address of a node.
     pub fn address(&self, node: NodeId) -> String {
         self.clients.addresses[place(node)].clone()
     }
 
-    /// A client begins, on a host of its own.
+    /// Starts a client on its own host.
     pub fn begin(&mut self, client: impl Future<Output = ()> + 'static) {
         self.asked += 1;
-        // A simulation knows its hosts by names that last; there are a few in a test.
+        // The simulation needs `'static` host names. A test has only a few clients, so the name is leaked.
         let host: &'static str = format!("client-{}", self.asked).leak();
         self.world.start(host, async move {
             client.await;
@@ -346,7 +350,7 @@ impl Nodes<'_, '_> {
         });
     }
 
-    /// As [`Self::begin`], and waits for what the client finds out.
+    /// Like [`Self::begin`], but waits for the client and returns its result.
     pub fn ask<T: 'static>(
         &mut self,
         otherwise: &str,
@@ -363,21 +367,21 @@ impl Nodes<'_, '_> {
     }
 }
 
-/// What the clients of the scenarios do.
+/// The standard clients of the scenarios.
 impl Nodes<'_, '_> {
-    /// Makes the topic that they use.
+    /// Creates the topic that the standard clients use.
     pub fn make_topic(&mut self) -> Result<(), Stuck> {
         self.world
             .start("admin", self.clients.clone().create_topic());
         self.world.until_clients_end("the topic is not created")
     }
 
-    /// Writers, readers and members of groups begin.
+    /// Starts the writers, the readers and the group members.
     pub fn start_clients(&mut self) {
         self.world.start_clients(self.clients);
     }
 
-    /// Members of two groups begin on two hosts, each of which asks another node first.
+    /// Starts members of two groups on two hosts. Each host bootstraps from a different node.
     pub fn start_members(&mut self) {
         for (host, name) in ["members-1", "members-2"].into_iter().enumerate() {
             let mut clients = self.clients.clone();
@@ -386,7 +390,7 @@ impl Nodes<'_, '_> {
         }
     }
 
-    /// Waits until so many more records are acknowledged.
+    /// Waits until this many more records are acknowledged.
     pub fn until_written(&mut self, records: usize) -> Result<(), Stuck> {
         let enough = self.world.recorder.acknowledged() + records;
         self.world.until("the writers do not go on", |world| {
@@ -394,18 +398,18 @@ impl Nodes<'_, '_> {
         })
     }
 
-    /// Waits until each group owns all partitions, from now on.
+    /// Waits until the members of each group own all partitions, counting only assignments seen from now on.
     pub fn until_groups_are_stable(&mut self) -> Result<(), Stuck> {
         self.world.until_groups_are_stable(self.clients)
     }
 
-    /// They end, and what they wrote and committed is looked at.
+    /// Stops the standard clients, and checks the records that they wrote and the offsets that they committed.
     pub fn end_clients(&mut self) -> Result<(), Stuck> {
         self.world.end_clients(self.clients)
     }
 }
 
-/// What belongs to the run.
+/// The run's time, randomness and event log.
 impl Nodes<'_, '_> {
     /// Virtual time since the beginning.
     #[must_use]
@@ -413,13 +417,13 @@ impl Nodes<'_, '_> {
         self.world.sim.elapsed()
     }
 
-    /// A number below this one, from the seed.
+    /// Draws a random number below `bound` from the seed.
     #[must_use]
     pub fn draw(&self, bound: u64) -> u64 {
         self.world.rng.below(bound)
     }
 
-    /// Leaves a mark in the log.
+    /// Adds a line to the event log.
     pub fn note(&self, words: &str) {
         self.world.note(words);
     }

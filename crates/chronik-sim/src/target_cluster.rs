@@ -1,7 +1,7 @@
-//! A second cluster, which a migration copies to. One of its nodes after the other is killed or loses power.
+//! The target cluster of a migration. One node at a time is killed or loses power.
 //!
-//! Absent: the checks of `watch` on its nodes, and the faults of its disks and links, which restores meet in the
-//! `backup` scenario.
+//! Absent: the checks of `watch` on these nodes, and disk and link faults. The `backup` scenario tests restores under
+//! those faults.
 
 use std::time::Duration;
 
@@ -14,21 +14,21 @@ use crate::settings::Settings;
 use crate::trouble::{coin, millis};
 use crate::world::Stuck;
 
-/// The host of the only client that talks to it.
+/// The host of the only client that connects to the target cluster.
 pub(crate) const MIGRATOR: &str = "migrator";
 
 pub(crate) struct TargetCluster {
     machines: Vec<Machine>,
     rng: Rng,
     recorder: Recorder,
-    /// `None` once it has no more faults.
+    /// The time of the next fault, or `None` once the faults have ended.
     next_fault: Option<Duration>,
 }
 
 impl TargetCluster {
     pub(crate) fn start(sim: &mut turmoil::Sim<'_>, source: Plan, recorder: &Recorder) -> Self {
         let plan = Plan {
-            // Another cluster id, and a short session.
+            // This seed gives a different cluster id and a short session timeout.
             seed: (source.seed ^ 0x7a26 << 32) | 3,
             machines: TARGET_NAMES.len(),
             founders: TARGET_NAMES.len(),
@@ -58,7 +58,7 @@ impl TargetCluster {
         self.next_fault = None;
     }
 
-    /// Before each tick of virtual time.
+    /// Restarts nodes and injects faults when they are due. Called before each tick of virtual time.
     pub(crate) fn step(&mut self, sim: &mut turmoil::Sim<'_>) -> Result<(), Stuck> {
         let now = sim.elapsed();
         for machine in &mut self.machines {
@@ -88,7 +88,8 @@ impl TargetCluster {
             false => machine.disk.crash(&self.rng),
         }
         (self.recorder).note(format_args!("{name} is down, with power: {has_power}"));
-        // As in `World::down`, no other host may see the order in which the sockets close.
+        // As in `World::down`, cut the links first, because no other host may observe the order in which the sockets
+        // close.
         let others = TARGET_NAMES.into_iter().chain([MIGRATOR]);
         let others = others.filter(|other| *other != name);
         others.clone().for_each(|other| sim.partition(name, other));

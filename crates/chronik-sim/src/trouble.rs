@@ -1,4 +1,4 @@
-//! What goes wrong with one machine: drawn from the seed, one trouble after the other.
+//! The faults of a single machine. They are drawn from the seed and injected one at a time.
 
 use std::time::Duration;
 
@@ -7,35 +7,36 @@ use chronik_io::fs::sim::Fault;
 
 use crate::machine::DATA_DIR;
 
-/// One trouble, and how long it lasts where it lasts.
+/// One fault of a machine, with its duration if it has one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Trouble {
-    /// The power goes: what was not synced is kept, lost or torn.
+    /// The power is cut, and unsynced writes are kept, lost or torn.
     PowerCut,
-    /// As above, at so many disk operations from now; and again so many after the restart.
+    /// The power is cut after `first` disk operations, and optionally once more after `again` operations following the
+    /// restart.
     PowerCutAtOperation { first: u64, again: Option<u64> },
-    /// The process dies, the page cache lives.
+    /// The process is killed, and the page cache survives.
     Kill,
-    /// The node is asked to stop.
+    /// The node is stopped cleanly.
     Stop,
-    /// Syncs take their time.
+    /// Syncs are slow.
     Slow { max: Duration, lasts: Duration },
-    /// Syncs do not end for a while, and perhaps the power goes before they do.
+    /// Syncs hang for a while. Optionally, the power is cut before they complete.
     Hung { lasts: Duration, power_cut: bool },
-    /// Operations on some files fail: the node must end itself rather than go on.
+    /// Operations on some files fail. The node must exit rather than continue.
     Failing {
         fault: Fault,
         pattern: String,
         times: u64,
         lasts: Duration,
     },
-    /// This much room is left, for a while; perhaps the power goes meanwhile.
+    /// Only this much disk space is free for a while. Optionally, the power is cut at the end.
     DiskFull {
         room: u64,
         lasts: Duration,
         power_cut: bool,
     },
-    /// Nothing goes between the node and some clients.
+    /// The node is cut off from the clients on one host.
     Unreachable { host: &'static str, lasts: Duration },
 }
 
@@ -101,13 +102,13 @@ pub(crate) fn coin(rng: &Rng) -> bool {
     rng.below(2) == 0
 }
 
-/// One of these, unless there is none.
+/// Picks a random element, or returns `None` if `values` is empty.
 pub(crate) fn pick<T: Clone>(rng: &Rng, values: &[T]) -> Option<T> {
     let index = usize::try_from(rng.below(values.len().max(1) as u64)).ok()?;
     values.get(index).cloned()
 }
 
-/// A time of `min` to `max` milliseconds.
+/// Draws a duration of `min` to `max` milliseconds.
 pub(crate) fn millis(rng: &Rng, min: u64, max: u64) -> Duration {
     Duration::from_millis(min + rng.below(max - min + 1))
 }

@@ -1,9 +1,9 @@
-//! The proof that the simulation can fail: each broken variant of the node must be found within a
-//! stated number of ordinary seeds.
+//! Proves that the simulation detects bugs: each broken variant of the node must be found within a stated number of
+//! ordinary seeds.
 //!
-//! A finding is an anomaly of the history checker, or else the violation of a numbered invariant,
-//! on a seed that is clean without the variant. A run that only hangs, or panics for another reason,
-//! does not count. Absent: the bugs themselves (`chronik-variants`).
+//! A finding is an anomaly from the history checker, or else the violation of a numbered invariant, on a seed that
+//! passes without the variant. A run that only hangs, or panics for another reason, does not count. Absent: the bugs
+//! themselves (`chronik-variants`).
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -18,15 +18,15 @@ use crate::{Report, Scenario};
 /// A variant, and where the simulation must find it.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
-    /// Its name on the command line and in `docs/invariants.md`.
+    /// The variant's name on the command line and in `docs/invariants.md`.
     pub name: &'static str,
     /// The bug.
     pub variant: BrokenVariant,
-    /// The scenario that must find it.
+    /// The scenario that must find the bug.
     pub scenario: Scenario,
-    /// One of the seeds from 1 to this one must find it. Any change to the node changes what a seed
-    /// does, so this is several times the number that a search usually needs.
-    /// A seed of the damage scenario is a fixed cell of its matrix, so there only this seed is run.
+    /// One of the seeds from 1 to this number must find the bug. Any change to the node changes what a seed does, so
+    /// this is several times the number of seeds that a search usually needs. In the damage scenario each seed is a
+    /// fixed cell of the matrix, so only this seed is run.
     pub seeds: u64,
 }
 
@@ -135,7 +135,7 @@ const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, se
 }
 
 impl Case {
-    /// The case with this name; the error lists all names.
+    /// Returns the case with this name. The error lists all valid names.
     pub fn named(name: &str) -> Result<&'static Self, String> {
         CASES.iter().find(|case| case.name == name).ok_or_else(|| {
             let names: Vec<_> = CASES.iter().map(|case| case.name).collect();
@@ -151,25 +151,25 @@ impl Case {
     }
 }
 
-/// The first seed that shows a variant.
+/// The first seed that exposes a variant's bug.
 #[derive(Clone, Debug)]
 pub struct Finding {
     /// The seed.
     pub seed: u64,
-    /// What it shows.
+    /// The violation that the seed produces.
     pub violation: String,
 }
 
 /// Searches for variants, from any number of threads.
 #[derive(Debug, Default)]
 pub struct Search {
-    /// The seeds that have passed without a variant, and need not run that way again.
+    /// The seeds that are known to pass without a variant, so that this check need not be repeated.
     clean: Mutex<BTreeSet<(Scenario, u64)>>,
 }
 
 impl Search {
-    /// Runs the case's seeds up to the first finding. The error says why there is none.
-    /// `probe` calls [`Case::probe`], in this process or in another.
+    /// Runs the case's seeds until the first finding, or returns an error that says why there is none. `probe` calls
+    /// [`Case::probe`], in this process or in another.
     pub fn find(
         &self,
         case: &Case,

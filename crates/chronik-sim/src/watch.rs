@@ -1,9 +1,10 @@
-//! What must be true of all nodes at every moment, looked at after each step.
+//! The invariants that must hold across all nodes at every moment. They are checked after each step.
 //!
-//! I2: a replica's high watermark never goes back within a leader epoch, unless it is rebuilt. I3: a leader epoch of a
-//! partition has one leader, in one life. I4: nodes that have applied the same entry show the same
-//! image, and none goes back. I6: who is in sync has on stable storage what its leader calls committed.
-//! Below level 2 of `chronik.version`, an image holds nothing that level 1 cannot read.
+//! - I2: a replica's high watermark never decreases within a leader epoch, unless the replica is rebuilt.
+//! - I3: each leader epoch of a partition has one leader, and only one incarnation of that node.
+//! - I4: nodes that have applied the same entry have the same image, and no node returns to an older entry.
+//! - I6: every ISR member has on stable storage all records that the leader considers committed.
+//! - Below level 2 of `chronik.version`, an image holds nothing that level 1 cannot read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,29 +18,29 @@ use chronik_types::{
 use crate::machine::{Machine, place};
 use crate::recorder::Recorder;
 
-/// A node in one of its lives: its place among the machines, and its number of starts.
+/// One incarnation of a node: the index of its machine, and the number of times that it has started.
 type Life = (usize, u64);
 type Partition = (TopicId, PartitionId);
 
-/// What was seen so far.
+/// The observations so far, against which each step is checked.
 #[derive(Default)]
 pub(crate) struct Watch {
     leaders: BTreeMap<(Partition, LeaderEpoch), BTreeSet<Life>>,
-    /// With the replica's number of rebuilds.
+    /// The last leader epoch, high watermark and number of rebuilds of each replica.
     high_watermarks: BTreeMap<(Life, Partition), (LeaderEpoch, Offset, u64)>,
     images: BTreeMap<LogIndex, Arc<MetadataImage>>,
-    /// The newest image that any node has begun to carry out. A node deletes a replica before it
-    /// shows the entry that moved it.
+    /// The newest image that any node has begun to apply. A node deletes a moved replica before it publishes the image
+    /// with that move.
     committed: Option<Arc<MetadataImage>>,
     applied: BTreeMap<Life, LogIndex>,
-    /// Up to where a partition was written in `quorum-memory`.
+    /// The offset up to which each partition was written with `quorum-memory`.
     in_memory: BTreeMap<Partition, Offset>,
-    /// What is told once: it may be so for many steps.
+    /// The I6 violations that were already reported. Each is reported once, although it may last many steps.
     reported: BTreeSet<(Partition, NodeId)>,
 }
 
 impl Watch {
-    /// The newest image that any node has shown.
+    /// The newest image that any node has published.
     pub(crate) fn newest(&self) -> Option<&Arc<MetadataImage>> {
         self.images.values().next_back()
     }
@@ -85,8 +86,8 @@ impl Watch {
             let Some(status) = leader.status.filter(|status| status.leads) else {
                 continue;
             };
-            // What was committed in the other class a power cut may take. A node shows an entry once
-            // it has carried it out.
+            // Skip records that were committed with `quorum-memory`, because a power cut may lose them. A node
+            // publishes an image only after applying it, so check the log's durability too.
             let name = &leader.log.key().topic;
             let told = shown(&machines[*at]).map(|image| image.durability(name));
             let in_memory = self.in_memory.entry(*partition).or_default();
@@ -98,8 +99,8 @@ impl Watch {
             }
             let topic = image.topic_by_id(partition.0);
             let state = topic.and_then(|topic| topic.partition(partition.1));
-            // One that was replaced does not know yet who is in sync, and one that the controller has just
-            // answered knows it before all others.
+            // Compare only if the image matches the leader's view. A deposed leader does not know the current ISR yet,
+            // and a leader that has just got the controller's response knows it before all other nodes.
             let is_known = |state: &&PartitionRegistration| {
                 state.leader_epoch == status.leader_epoch
                     && Some(state.partition_epoch) >= status.partition_epoch
@@ -111,7 +112,7 @@ impl Watch {
                 let Some(replica) = replicas.get(&(*partition, place(*node))) else {
                     continue;
                 };
-                // One whose disk has lost something is in sync until its registration is shown.
+                // A node whose disk has lost data remains in the ISR until its new registration is published.
                 let machine = &machines[place(*node)];
                 if machine.disk_changes > 0 && !machine.is_ready() {
                     continue;
@@ -165,9 +166,11 @@ impl Watch {
         }
     }
 
-    /// Whether committed records may have gone, as where only memory promised to keep them.
+    /// Whether the partition had an unclean election, which may lose committed records, such as those that were only in
+    /// memory.
     pub(crate) fn was_led_uncleanly(&self, (topic, partition): Partition) -> bool {
-        // The mark goes when all have followed, which may be before this looks again.
+        // Search all images, because `unclean_epoch` is cleared once all replicas follow the new leader, which may
+        // happen before the next check.
         self.images.values().any(|image| {
             let topic = image.topic_by_id(topic);
             let state = topic.and_then(|topic| topic.partition(partition));
@@ -191,7 +194,7 @@ impl Watch {
                 key.topic, key.partition, now.high_watermark
             ));
         }
-        // Also within an epoch: a follower must not become its second leader.
+        // Check even if the epoch is unchanged, because a follower must not become a second leader in the same epoch.
         if now.leads {
             let lives = self
                 .leaders
@@ -230,7 +233,7 @@ fn note_intents(before: &MetadataImage, image: &MetadataImage, recorder: &Record
     }
 }
 
-/// What the controller has decided about partitions since the image before.
+/// Writes the partition changes between two images to the event log.
 fn tell_partitions(before: &MetadataImage, image: &MetadataImage, recorder: &Recorder) {
     for (topic, change) in MetadataDelta::between(before, image).topics {
         let Some(topic) = image.topic_by_id(topic) else {

@@ -1,7 +1,7 @@
-//! Machines, network and time: what every scenario stands on, and how trouble is made.
+//! The machines, network and time that every scenario runs on, and the injection of faults.
 //!
-//! Checked here, whatever the scenario: a node ends itself only where its disk fails, it always
-//! comes back, and what `watch` looks at after every step.
+//! In every scenario, this module checks that a node exits only if its disk fails and that it always restarts. It also
+//! runs the checks of `watch` after every step.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -22,48 +22,48 @@ use crate::target_cluster::TargetCluster;
 use crate::trouble::{Trouble, coin, millis};
 use crate::watch::Watch;
 
-/// Virtual time within which things are as they should be once nothing is wrong any more.
+/// The virtual time within which an awaited condition must hold once all faults have ended.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
 
-/// The longest time for which a node usually is down, in milliseconds.
+/// The usual upper limit of a node's downtime, in milliseconds.
 const OUTAGE: u64 = 800;
 
-/// The run cannot go on: why, in words.
+/// The reason why a run cannot continue.
 #[derive(Debug)]
 pub struct Stuck(pub(crate) String);
 
-/// From one host to another.
+/// A directed link: the source host and the destination host.
 pub(crate) type Link = (&'static str, &'static str);
 
-/// What becomes of a machine whose node is gone.
+/// How a machine behaves while its node is down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Gone {
-    /// It has no power: nobody answers.
+    /// The machine has no power and does not respond.
     Silent,
-    /// It refuses connections.
+    /// The machine refuses connections.
     Refusing,
 }
 
 pub(crate) struct World<'a> {
     pub(crate) sim: turmoil::Sim<'a>,
-    /// Those of the nodes, and in a cluster one more, for a second process that claims to be one.
+    /// The nodes' machines. A cluster has one more machine, for a second process that uses an existing node's id.
     pub(crate) machines: Vec<Machine>,
     pub(crate) roster: Roster,
     pub(crate) recorder: Recorder,
     pub(crate) rng: Rng,
     pub(crate) plan: Plan,
-    /// The longest time for which a node is down, in milliseconds; mostly it is below a second.
+    /// The maximum downtime of a node, in milliseconds. Most outages are shorter than a second.
     pub(crate) outage_max: u64,
     /// Hosts of clients that were started so far.
     clients: Vec<&'static str>,
-    /// Nothing goes from the first to the second.
+    /// The links that are cut, each from its first host to its second.
     cuts: BTreeSet<Link>,
-    /// What goes between these waits.
+    /// The links whose messages are held back, in both directions.
     holds: BTreeSet<Link>,
-    /// The power of a machine goes then, whatever else happens.
+    /// The scheduled power cuts, each as a time and a machine index. They happen regardless of other events.
     power_cuts: BTreeSet<(Duration, usize)>,
     pub(crate) watch: Watch,
-    /// With it, the nodes have a store.
+    /// The backup checker, if the nodes have an object store.
     pub(crate) backup: Option<Checker>,
     pub(crate) target: Option<TargetCluster>,
 }
@@ -112,7 +112,7 @@ impl World<'_> {
         }
     }
 
-    /// The machines on which nodes belong.
+    /// The nodes' machines, without the extra machine for a duplicate process.
     pub(crate) fn nodes(&self) -> &[Machine] {
         &self.machines[..self.plan.machines]
     }
@@ -122,8 +122,8 @@ impl World<'_> {
         self.nodes().iter().map(|machine| machine.starts).sum()
     }
 
-    /// Before the first step: no node runs until it is started. Its machine is on, and refuses
-    /// connections.
+    /// Keeps each node from running until it is started explicitly. Until then its machine refuses connections. Must be
+    /// called before the first step.
     pub(crate) fn hold_back(&mut self) {
         for machine in &mut self.machines[..self.plan.machines] {
             machine.host.switch(true);
@@ -132,13 +132,13 @@ impl World<'_> {
         }
     }
 
-    /// The node of a machine starts after a while, for the first time or again.
+    /// Schedules the first start or a restart of a machine's node.
     pub(crate) fn start_node_after(&mut self, at: usize, wait: Duration) {
         self.machines[at].restart_at = Some(self.sim.elapsed() + wait);
     }
 
-    /// Before the first step: nodes start in any order, half of the time with seconds in between. How
-    /// long it takes until the last one does.
+    /// Schedules the nodes to start in random order, seconds apart in half of the seeds. Returns the delay of the last
+    /// start. Must be called before the first step.
     pub(crate) fn start_apart(&mut self) -> Duration {
         self.hold_back();
         let longest = if coin(&self.rng) { 50 } else { 5_000 };
@@ -151,7 +151,7 @@ impl World<'_> {
         last
     }
 
-    /// A machine that is out of service joins the cluster with an empty disk.
+    /// Makes a machine that is out of service join the cluster with an empty disk.
     pub(crate) fn join(&mut self, at: usize, entry: Entry) {
         if self.machines[at].starts > 0 {
             self.machines[at].replace_disk();
@@ -161,21 +161,21 @@ impl World<'_> {
         self.restore(at);
     }
 
-    /// The machine's node is not restarted once it is down.
+    /// Takes a machine out of service, so that its node is not restarted once it is down.
     pub(crate) fn retire(&mut self, at: usize) {
         self.note_of(at, "is out of service");
         self.roster.remove(at);
         self.machines[at].restart_at = Some(Duration::MAX);
     }
 
-    /// A machine that is out of service starts with the disk that it has.
+    /// Starts a machine that is out of service with its existing disk.
     pub(crate) fn restore(&mut self, at: usize) {
         self.roster.insert(at);
         self.start_node_after(at, Duration::ZERO);
     }
 
-    /// The node may exit as removed from now on. The founders list all machines, because a founder with
-    /// an empty disk may no longer find another one.
+    /// Allows the node to exit as removed from now on. The founders switch to listing all machines as voters, because a
+    /// founder with an empty disk might otherwise find no other founder left.
     pub(crate) fn expect_removal(&mut self, node: NodeId) {
         self.machines[place(node)].may_be_removed = true;
         let hosts = self.nodes().iter().map(|machine| &machine.host);
@@ -193,7 +193,7 @@ impl World<'_> {
         self.clients.push(host);
     }
 
-    /// As [`Self::start`], for a client that [`Self::until_clients_end`] does not wait for.
+    /// Like [`Self::start`], for a client that [`Self::until_clients_end`] does not wait for.
     pub(crate) fn start_in_background<F: Future<Output = turmoil::Result> + 'static>(
         &mut self,
         host: &'static str,
@@ -203,12 +203,12 @@ impl World<'_> {
         self.clients.push(host);
     }
 
-    /// Whether a client was started on this host: no other can be.
+    /// Whether a client was already started on this host. A host can run only one client.
     pub(crate) fn is_taken(&self, host: &str) -> bool {
         self.clients.contains(&host)
     }
 
-    /// Writers, readers and members of groups begin.
+    /// Starts the writers, the readers and the group members.
     pub(crate) fn start_clients(&mut self, clients: &Clients) {
         self.start("writers", clients.clone().write());
         self.start("readers", clients.clone().read());
@@ -216,7 +216,7 @@ impl World<'_> {
         self.start("members-2", clients.clone().join_groups(1));
     }
 
-    /// Nothing is in the groups' way any more.
+    /// Stops members from leaving or going silent, and waits until the groups are stable.
     pub(crate) fn until_groups_are_stable(&mut self, clients: &Clients) -> Result<(), Stuck> {
         clients.groups.calm();
         let since = self.recorder.stamp();
@@ -227,7 +227,7 @@ impl World<'_> {
         stable
     }
 
-    /// All clients end, and what they wrote is looked at.
+    /// Stops all clients, and then reads back and checks what they wrote.
     pub(crate) fn end_clients(&mut self, clients: &Clients) -> Result<(), Stuck> {
         clients.stopping.store(true, Ordering::Relaxed);
         self.until_clients_end("the clients do not end")?;
@@ -246,7 +246,7 @@ impl World<'_> {
             .note(format_args!("{name} {event} (disk at {ops})"));
     }
 
-    /// Makes trouble for a machine, and ends it.
+    /// Injects a fault into a machine, and runs until the fault has ended.
     pub(crate) fn make(&mut self, at: usize, trouble: Trouble) -> Result<(), Stuck> {
         self.note_of(at, &format!("has trouble: {trouble:?}"));
         let disk = self.machines[at].disk.clone();
@@ -306,12 +306,12 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Nothing goes from the first to the second of each pair for a while. Who connects is refused.
+    /// Cuts each link for a while, from its first host to its second. New connections are refused.
     pub(crate) fn cut_for(&mut self, links: &[Link], lasts: Duration) -> Result<(), Stuck> {
         self.while_cut(links, |world| world.run_for(lasts))
     }
 
-    /// As [`Self::cut_for`], for as long as `run` takes.
+    /// Like [`Self::cut_for`], for as long as `run` takes.
     pub(crate) fn while_cut(
         &mut self,
         links: &[Link],
@@ -329,8 +329,8 @@ impl World<'_> {
         ran
     }
 
-    /// Nothing comes through between two hosts for a while, and nobody is told. What was sent
-    /// meanwhile comes late, all at once, or never.
+    /// Holds back all messages between two hosts for a while, without any error. Afterwards the messages are delivered
+    /// all at once, or dropped if `is_lost` is set.
     pub(crate) fn hold_for(
         &mut self,
         links: &[Link],
@@ -354,7 +354,7 @@ impl World<'_> {
         ran
     }
 
-    /// All hosts but this machine.
+    /// All hosts except this machine.
     pub(crate) fn others(&self, at: usize) -> Vec<&'static str> {
         let name = self.machines[at].name;
         let machines = self.machines.iter().map(|machine| machine.name);
@@ -365,7 +365,7 @@ impl World<'_> {
             .collect()
     }
 
-    /// A time in which a node may end itself, and the end of what makes it do so.
+    /// Runs for a period in which the node may exit, and then ends the disk fault and restores the disk's capacity.
     fn fail_for(
         &mut self,
         at: usize,
@@ -379,13 +379,13 @@ impl World<'_> {
         }
         let capacity = self.plan.settings.disk_bytes;
         self.machines[at].disk.set_capacity(capacity);
-        // A node that is about to end itself has the time to do so.
+        // Give a node that is about to exit the time to do so.
         self.run_for(Duration::from_millis(20))?;
         self.machines[at].may_end = false;
         Ok(())
     }
 
-    /// Has the power of a machine go after a while, in the middle of whatever comes next.
+    /// Schedules a power cut for a machine. It interrupts whatever the run is doing at that time.
     pub(crate) fn cut_power_after(&mut self, at: usize, wait: Duration) {
         self.power_cuts.insert((self.sim.elapsed() + wait, at));
     }
@@ -404,20 +404,20 @@ impl World<'_> {
         self.down(at, "killed", Gone::Refusing);
     }
 
-    /// As [`Self::kill`], and no node runs there until it is started.
+    /// Like [`Self::kill`], but the node stays down until it is started explicitly.
     pub(crate) fn kill_for_good(&mut self, at: usize) {
         self.machines[at].restart_at = Some(Duration::MAX);
         self.kill(at);
     }
 
-    /// The machine gets an empty disk for its old one, which is returned.
+    /// Kills the node and gives its machine an empty disk. Returns the old disk.
     pub(crate) fn lose_disk(&mut self, at: usize) -> SimDisk {
         self.kill(at);
         self.machines[at].replace_disk()
     }
 
-    /// A machine stands still as far as others can tell: nothing is heard of it, nothing reaches its
-    /// disk, and then everything comes at once.
+    /// Makes a machine appear frozen for a while: its messages are held back and its syncs hang. Afterwards everything
+    /// completes at once.
     pub(crate) fn stand_still(&mut self, at: usize, lasts: Duration) -> Result<(), Stuck> {
         let name = self.machines[at].name;
         let links: Vec<_> = self.others(at).iter().map(|other| (name, *other)).collect();
@@ -428,8 +428,8 @@ impl World<'_> {
         ran
     }
 
-    /// A second process claims to be the node of a machine for a while: a copy of its settings, on
-    /// another machine with an empty disk.
+    /// Runs a second process with a node's id for a while. It has a copy of the node's settings, and runs on another
+    /// machine with an empty disk.
     pub(crate) fn double(&mut self, at: usize, lasts: Duration) -> Result<(), Stuck> {
         let double = self.plan.machines;
         self.machines[double].replace_disk();
@@ -445,7 +445,7 @@ impl World<'_> {
         ran
     }
 
-    /// Whether no machine is about to lose its power.
+    /// Whether no power cut is scheduled.
     pub(crate) fn is_powered(&self) -> bool {
         self.power_cuts.is_empty()
     }
@@ -481,14 +481,14 @@ impl World<'_> {
         })
     }
 
-    /// Nothing of the node is left, until it starts again after a while.
+    /// Ends the node's process with all its tasks and sockets, and schedules its restart.
     fn down(&mut self, at: usize, why: &str, gone: Gone) {
         self.note_of(at, &format!("is down: {why}"));
         let name = self.machines[at].name;
         let others = self.others(at);
-        // tokio drops tasks in an order that follows from a counter of the whole process, and
-        // with them sockets close in that order: nobody may hear it. A power cut says nothing
-        // either; others notice when an answer is late or the next incarnation refuses.
+        // Cut the links first, so that no other host observes the order in which the sockets close. That order is not
+        // deterministic, because tokio drops tasks in an order that depends on a process-wide counter. A real power cut
+        // is silent too: peers notice it when a response is late or the next incarnation refuses the connection.
         for other in &others {
             self.sim.partition(name, *other);
         }
@@ -515,7 +515,7 @@ impl World<'_> {
         }
     }
 
-    /// Returns false if the machine is out of service instead.
+    /// Waits until the machine's node has started. Returns false if the machine is out of service instead.
     fn until_started(&mut self, at: usize) -> Result<bool, Stuck> {
         self.until("a node is not restarted", |world| {
             world.machines[at].restart_at.is_none() || !world.roster.contains(at)
@@ -571,7 +571,7 @@ impl World<'_> {
         self.sim.bounce(self.machines[at].name);
     }
 
-    /// One tick of virtual time; true when no client runs any more.
+    /// Runs one tick of virtual time. Returns true once all clients have finished.
     fn step(&mut self) -> Result<bool, Stuck> {
         let now = self.sim.elapsed();
         self.recorder.set_now(now);
@@ -609,7 +609,7 @@ impl World<'_> {
         let machine = &self.machines[at];
         let (name, may_end, had_double) = (machine.name, machine.may_end, machine.had_double);
         let life = machine.host.life();
-        // The same exit code ends a process that a double has replaced.
+        // A process that was replaced by a duplicate with the same node id exits with the same code as a removed node.
         let is_removed = || !had_double || self.watch.was_removed(node_at(at));
         if let Life::Ended(ExitCode::Replaced, reason) = &life
             && machine.may_be_removed

@@ -1,5 +1,5 @@
-//! Three nodes as processes. Each keeps its addresses and data directory across restarts, and has a
-//! launcher of its own, which a test may change between them.
+//! Three nodes as processes. Each node keeps its addresses and data directory across restarts. It also has its own
+//! launcher, which a test may change between restarts.
 //!
 //! Absent: anything that needs the Kafka protocol, such as waiting for a full ISR.
 
@@ -16,7 +16,7 @@ const NODES: usize = 3;
 /// The first port of a cluster in a [`Network`], where all ports are free.
 const KAFKA_PORT: u16 = 9092;
 
-/// Three nodes, running or not.
+/// A cluster of three nodes, each of which may be running or stopped.
 #[derive(Debug)]
 pub struct Cluster {
     launchers: BTreeMap<usize, Launcher>,
@@ -43,7 +43,8 @@ impl Cluster {
         }
     }
 
-    /// Chronik with `--node-id` and `--voters`, on the directories `node-ID` below `dir`.
+    /// Creates a Chronik cluster whose nodes start with `--node-id` and `--voters`, and use the directories `node-ID`
+    /// below `dir`.
     pub fn of_voters(addresses: Addresses, binary: &Path, dir: &Path) -> Self {
         let voters = addresses.voters().join(",");
         Self::new(addresses, |id| {
@@ -57,12 +58,12 @@ impl Cluster {
     ///
     /// # Panics
     ///
-    /// If the cluster has no such node, as do all methods that take an id.
+    /// If the cluster has no such node. The same holds for all methods that take an id.
     pub fn launcher(&self, id: usize) -> &Launcher {
         &self.launchers[&id]
     }
 
-    /// The same, to change it.
+    /// The launcher for a node's next start, for changing it.
     pub fn launcher_mut(&mut self, id: usize) -> &mut Launcher {
         let launcher = self.launchers.get_mut(&id);
         launcher.unwrap_or_else(|| panic!("the cluster has no node {id}"))
@@ -78,7 +79,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a process on a node's host, and leaves it to the caller.
+    /// Starts a process on a node's host and returns it. The cluster does not track that process.
     pub fn spawn_unmanaged(&self, id: usize, launcher: &Launcher) -> Result<Node, Error> {
         match &self.addresses.network {
             Some(network) => network.within(id, || launcher.spawn()),
@@ -86,7 +87,7 @@ impl Cluster {
         }
     }
 
-    /// Makes a process the running instance of a node.
+    /// Registers a process as the running instance of a node.
     pub fn adopt(&mut self, id: usize, node: Node) {
         self.logs.push((id, Log::clone(&node.log)));
         self.nodes.insert(id, node);
@@ -114,7 +115,7 @@ impl Cluster {
         self.nodes.get(&id).ok_or_else(|| not_running(id))
     }
 
-    /// The same, to wait for it.
+    /// A running node, borrowed mutably so that the caller can wait for it.
     pub fn node_mut(&mut self, id: usize) -> Result<&mut Node, Error> {
         self.nodes.get_mut(&id).ok_or_else(|| not_running(id))
     }
@@ -157,8 +158,8 @@ fn not_running(id: usize) -> Error {
     Error::new(format!("node {id} is not running"))
 }
 
-/// Where three nodes listen. They use six consecutive ports: each node one for Kafka clients, and
-/// the next one for the other nodes.
+/// The addresses of three nodes. They use six consecutive ports: each node has one port for Kafka clients, and the next
+/// port for the other nodes.
 #[derive(Debug)]
 pub struct Addresses {
     first_id: usize,
@@ -170,7 +171,7 @@ pub struct Addresses {
     pub kafka: Vec<String>,
     /// The listeners for other nodes, in the order of the ids.
     pub internal: Vec<String>,
-    /// `None` on the loopback interface.
+    /// The nodes' network namespaces, or `None` if the nodes listen on the loopback interface.
     pub network: Option<Network>,
     _reserved: Vec<Reserved>,
 }
@@ -188,7 +189,7 @@ impl Addresses {
         })
     }
 
-    /// The nodes of a network, each on its host.
+    /// The addresses of the nodes in a [`Network`], each on its own host.
     pub fn in_network(network: Network) -> Self {
         let hosts = network.ids().map(|id| network.host(id)).collect();
         Self {

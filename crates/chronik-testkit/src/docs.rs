@@ -1,4 +1,4 @@
-//! The repository's pages, for tests that check them.
+//! Reads the repository's documentation, for tests that check it.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The one error type of the kit.
+//! The test kit's only error type.
 
 use std::fmt;
 
@@ -24,7 +24,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// Unescaped, so that `unwrap` in a test prints a quoted log line by line.
+/// Prints the message unescaped, so that `unwrap` in a test shows a quoted log line by line.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)

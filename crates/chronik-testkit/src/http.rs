@@ -31,7 +31,7 @@ impl Response {
     }
 }
 
-/// A connection that stays open between requests, if the server lets it.
+/// A connection that stays open between requests, unless the server closes it.
 #[derive(Debug)]
 pub struct Connection {
     address: String,
@@ -48,7 +48,8 @@ impl Connection {
         Ok(Self { address, stream })
     }
 
-    /// `line` is the method and the path, and `headers` has whole lines. Without a `Host` the address is sent.
+    /// Sends a request and reads its response. `line` is the method and the path, and `headers` consists of complete
+    /// lines. The `Host` header defaults to the connection's address.
     pub fn send(&mut self, line: &str, headers: &str, body: &str) -> io::Result<Response> {
         let mut request = format!("{line} HTTP/1.1\r\n{headers}");
         if !request.contains("\r\nHost:") {
@@ -61,7 +62,7 @@ impl Connection {
     }
 }
 
-/// Without a `Content-Length`, the body ends with the connection.
+/// Reads one response. Without a `Content-Length`, the body ends when the connection closes.
 fn read_response(stream: &mut impl BufRead) -> io::Result<Response> {
     let mut text = String::new();
     while !text.ends_with("\r\n\r\n") {
@@ -79,7 +80,7 @@ fn read_response(stream: &mut impl BufRead) -> io::Result<Response> {
     Ok(Response { text })
 }
 
-/// [`Connection::send`] on a connection of its own. Any status code is a response, not an error.
+/// Calls [`Connection::send`] on a new connection. No status code is treated as an error.
 pub fn send(address: &str, line: &str, headers: &str, body: &str) -> io::Result<Response> {
     Connection::open(address)?.send(line, &format!("{headers}Connection: close\r\n"), body)
 }

@@ -14,11 +14,11 @@ const ANY_PORT: &str = "127.0.0.1:0";
 /// Long enough for a start or a shutdown on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts a node any number of times. It may be changed in between, for example to another binary.
+/// Starts a node any number of times. The launcher may be changed between starts, for example to use another binary.
 #[derive(Clone, Debug)]
 pub struct Launcher {
     binary: PathBuf,
-    /// `None` for a program other than Chronik: `args` is then its whole command line.
+    /// The data directory, or `None` for a program other than Chronik, whose whole command line is then in `args`.
     data_dir: Option<PathBuf>,
     listen: String,
     args: Vec<OsString>,
@@ -31,7 +31,7 @@ pub struct Launcher {
 }
 
 impl Launcher {
-    /// `chronik start` on a data directory, with Kafka and HTTP ports that the kernel chooses.
+    /// Creates a launcher for `chronik start` on a data directory, with Kafka and HTTP ports that the kernel chooses.
     pub fn new(binary: impl Into<PathBuf>, data_dir: impl Into<PathBuf>) -> Self {
         Self {
             data_dir: Some(data_dir.into()),
@@ -39,8 +39,8 @@ impl Launcher {
         }
     }
 
-    /// Another broker, such as Apache Kafka. It gets no arguments but those of [`Self::args`], and
-    /// the caller has to find out when it is ready.
+    /// Creates a launcher for another broker, such as Apache Kafka. The program gets only the arguments from
+    /// [`Self::args`], and the caller has to detect when it is ready.
     pub fn foreign(program: impl Into<PathBuf>) -> Self {
         Self {
             binary: program.into(),
@@ -108,7 +108,7 @@ impl Launcher {
         self
     }
 
-    /// Kills the node when the spawning thread ends, also by SIGKILL: see [`process::supervised`].
+    /// Kills the node when the spawning thread ends, even if SIGKILL ends it: see [`process::supervised`].
     pub fn supervised(&mut self) -> &mut Self {
         self.is_supervised = true;
         self

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::{Error, http};
 
-/// One scrape. It prints as the text that it was parsed from.
+/// The result of one scrape. `Display` prints the text that it was parsed from.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     text: String,
@@ -23,11 +23,11 @@ pub struct Metrics {
 /// The value of one series.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Sample {
-    /// With its suffix, such as `_total` or `_bucket`.
+    /// The metric name, including a suffix such as `_total` or `_bucket`.
     pub name: String,
-    /// Values are unescaped.
+    /// The labels, with unescaped values.
     pub labels: Labels,
-    /// May be infinite or NaN.
+    /// The value, which may be infinite or NaN.
     pub value: f64,
 }
 
@@ -39,7 +39,7 @@ impl Metrics {
         Self::parse(&http::get_ok(http, "/metrics")?)
     }
 
-    /// Fails on a malformed line, a duplicate series, and text after `# EOF`.
+    /// Parses a scrape. Fails on a malformed line, a duplicate series, or text after `# EOF`.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let (mut samples, mut counters) = (Vec::new(), BTreeSet::new());
         let mut seen = BTreeSet::new();
@@ -116,8 +116,8 @@ impl Metrics {
         }
     }
 
-    /// A quantile, between 0 and 1, of what a histogram of seconds has observed since an earlier
-    /// scrape. Interpolates within a bucket, as PromQL's `histogram_quantile` does.
+    /// Computes a quantile (0 to 1) of the values that a histogram of seconds has observed since an earlier scrape.
+    /// Interpolates within a bucket, as PromQL's `histogram_quantile` does.
     pub fn quantile_since(
         &self,
         earlier: &Self,
@@ -179,7 +179,7 @@ impl Sample {
     }
 }
 
-/// Splits `name{label="value",...}` off the start of a text; the third part is the rest.
+/// Parses `name{label="value",...}` at the start of `text`. Returns the name, the labels and the remaining text.
 fn parse_series(text: &str) -> Option<(&str, Labels, &str)> {
     let (name, rest) = parse_name(text)?;
     let mut labels = Labels::new();
@@ -209,7 +209,7 @@ fn parse_name(text: &str) -> Option<(&str, &str)> {
     is_valid.then_some((name, rest))
 }
 
-/// Unescapes a label's value up to its closing quote; the second part is the rest.
+/// Unescapes a label's value up to its closing quote. Returns the value and the remaining text.
 fn parse_quoted(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.chars();

@@ -6,8 +6,8 @@
 //!                                     ├── node 2: 10.77.N.2
 //!                                     └── node 3: 10.77.N.3
 //! ```
-//! Networks that exist at the same time differ in N. Needs `ip`, `unshare` and root, which may be
-//! the root of a user namespace.
+//! Networks that exist at the same time use different values of N. Needs `ip`, `unshare` and root
+//! privileges, for which the root of a user namespace is enough.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -33,13 +33,13 @@ impl Network {
         enter(&new_namespace(|_| Ok(()))?)
     }
 
-    /// Creates the bridge in the calling thread's namespace. That must be a private one, from
-    /// [`Self::isolate_thread`] or `unshare --net`, and the network must be used and dropped there.
+    /// Creates a network of three nodes, with the bridge in the calling thread's namespace. That namespace must be
+    /// private, from [`Self::isolate_thread`] or `unshare --net`, and the network must be used and dropped in it.
     pub fn new(subnet: u8) -> Result<Self, Error> {
         Self::with_nodes(subnet, 3)
     }
 
-    /// As [`Self::new`], for another number of nodes than three.
+    /// Like [`Self::new`], with `count` nodes.
     pub fn with_nodes(subnet: u8, count: usize) -> Result<Self, Error> {
         let bridge = bridge(subnet);
         ip(&format!("link add {bridge} type bridge"))?;
@@ -119,7 +119,7 @@ impl Network {
         self.within(id, || run("tc", &limit))
     }
 
-    /// Limits both directions between two nodes to a rate, on a cable of their own. Needs `tc`.
+    /// Limits both directions between two nodes to a rate, using a dedicated veth pair. Needs `tc`.
     pub fn throttle_link(&self, one: usize, other: usize, rate: &str) -> Result<(), Error> {
         let namespace = format!(
             "/proc/{}/fd/{}",
@@ -151,7 +151,8 @@ impl Network {
 
     /// Applies an nftables rule, such as `meta length gt 1400 drop`, to the packets from one node to another. Needs `nft`.
     pub fn filter(&self, from: usize, to: usize, rule: &str) -> Result<(), Error> {
-        // Otherwise a rule by size or by chance would see merged packets.
+        // Turn off segmentation offload, because a rule that matches by size or at random would otherwise see merged
+        // packets.
         self.within(from, || ip("link set eth0 gso_max_segs 1"))?;
         self.within(to, || {
             run("nft", "add table ip faults")?;
@@ -173,7 +174,7 @@ impl Network {
     pub fn repair(&self) -> Result<(), Error> {
         self.ids().try_for_each(|id| {
             self.within(id, || {
-                // Most nodes have no such cable.
+                // Ignore the error, because most nodes have no throttled veth pair.
                 let _ = ip("link delete slow");
                 run("nft", "flush ruleset")
             })
@@ -198,7 +199,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // Leftover links have only IPv6 addresses, which makes resolvers reject 127.0.0.1.
+        // Delete the links, because leftover links have only IPv6 addresses, which makes resolvers reject 127.0.0.1.
         for id in self.ids() {
             let _ = ip(&format!("link delete {}", self.link(id)));
         }

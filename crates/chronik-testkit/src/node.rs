@@ -24,11 +24,11 @@ pub type Log = Arc<Mutex<Vec<String>>>;
 #[derive(Debug)]
 pub struct Node {
     child: Child,
-    /// Its Kafka listeners, separated by commas. Until it is ready: the configured listener.
+    /// The node's Kafka listeners, separated by commas. Until the node is ready, this is the configured listener.
     pub kafka: String,
-    /// Its HTTP listener. Empty until it is ready.
+    /// The node's HTTP listener. Empty until the node is ready.
     pub http: String,
-    /// Its standard error.
+    /// The node's standard error.
     pub log: Log,
     /// How long each wait may take.
     pub timeout: Duration,
@@ -87,12 +87,12 @@ impl Node {
         http::get_ok(&self.http, "/readyz").map(drop)
     }
 
-    /// Requests a page from its HTTP listener.
+    /// Requests a page from the node's HTTP listener.
     pub fn get(&self, path: &str) -> Result<http::Response, Error> {
         http::get(&self.http, path)
     }
 
-    /// Scrapes its metrics.
+    /// Scrapes the node's metrics.
     pub fn metrics(&self) -> Result<Metrics, Error> {
         Metrics::read(&self.http)
     }
@@ -114,7 +114,7 @@ impl Node {
         self.wait_paused()
     }
 
-    /// After SIGSTOP: waits until all threads are stopped.
+    /// Waits until all threads are stopped, after the caller has sent SIGSTOP.
     pub fn wait_paused(&self) -> Result<(), Error> {
         match waitpid(Some(Pid::from_child(&self.child)), WaitOptions::UNTRACED) {
             Ok(Some((_, status))) if status.stopped() => Ok(()),
@@ -184,7 +184,7 @@ pub fn field(line: &str, key: &str) -> Option<String> {
     Some(value.trim_matches('"').to_owned())
 }
 
-/// A test that fails while it reads the log poisons the lock, but leaves the lines intact.
+/// Locks the log and ignores poisoning: a test that fails while it reads the log leaves the lines intact.
 fn lock(log: &Log) -> MutexGuard<'_, Vec<String>> {
     log.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
@@ -201,7 +201,8 @@ fn addresses(log: &[String]) -> Option<(String, String)> {
     ))
 }
 
-/// Starts a thread that appends each line to the log and the file, and then sends it.
+/// Starts a thread that appends each line of `output` to the log and the file, and then sends the line to the returned
+/// receiver.
 fn collect(
     output: impl Read + Send + 'static,
     log: Log,

@@ -7,14 +7,14 @@ use rustix::net::{self, AddressFamily, SocketType};
 
 use crate::Error;
 
-/// Many attempts fail while a busy test suite has thousands of connections in TIME_WAIT.
+/// The number of attempts is high, because many fail while a busy test suite has thousands of connections in TIME_WAIT.
 const ATTEMPTS: usize = 10_000;
 
 /// A port that is bound but not listening. While this value exists the kernel assigns the port to
 /// no other socket, connections to it are refused, and a node can still listen on it.
 #[derive(Debug)]
 pub struct Reserved {
-    /// On 127.0.0.1.
+    /// The reserved port, on 127.0.0.1.
     pub address: SocketAddr,
     _socket: OwnedFd,
 }

@@ -1,4 +1,4 @@
-//! Child processes: one that cannot outlive its parent, and waiting for one with a timeout.
+//! Spawns child processes that cannot outlive their parent, and waits for a child with a timeout.
 
 use std::ffi::OsStr;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -28,7 +28,7 @@ pub fn supervised(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Waits for a child to exit. After the timeout it is killed, which is an error.
+/// Waits for a child to exit. After the timeout, kills the child and returns an error.
 pub fn wait(child: &mut Child, timeout: Duration) -> Result<ExitStatus, Error> {
     let deadline = Instant::now() + timeout;
     while Instant::now() < deadline {

@@ -1,15 +1,15 @@
 //! Percentiles and the median. Both return one of the measured values and never interpolate.
 
-/// The smallest value that at least `percent` percent of the values do not exceed (nearest rank).
-/// The values must be sorted. `None` if there are none.
+/// Returns the nearest-rank percentile: the smallest value such that at least `percent` percent of the values are less
+/// than or equal to it. The values must be sorted. Returns `None` if there are no values.
 pub fn percentile<T: Copy>(sorted: &[T], percent: f64) -> Option<T> {
-    // In integers: 0.07 * 100.0 is above 7.0, and would round up to the next rank.
+    // Compute the rank in integers, because 0.07 * 100.0 is above 7.0 and would round up to the next rank.
     let parts = (percent * 1000.0).round() as usize;
     let rank = (sorted.len() * parts).div_ceil(100_000);
     sorted.get(rank.min(sorted.len()).max(1) - 1).copied()
 }
 
-/// Sorts the values and returns the middle one; of two in the middle, the larger.
+/// Sorts the values and returns the middle one. For an even count, returns the larger of the two middle values.
 ///
 /// # Panics
 ///

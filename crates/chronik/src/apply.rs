@@ -1,4 +1,4 @@
-//! Connects the files of `chronik.apply` to the node, and reports the outcome in its log and its readiness.
+//! Applies the files of `chronik.apply` through the node, and reports the outcome in the node's log and readiness.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,11 @@ use tokio::sync::Notify;
 
 use crate::registry::BuiltIn;
 
-/// The files may need nodes that are started only once this one is ready.
+/// How long readiness waits for the files to be applied. The wait is limited because the files may need other nodes,
+/// which are started only once this node is ready.
 const READINESS_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Applies the files to a node that serves, and notifies `ready` once the node may be announced.
+/// Applies the files to a running node, and notifies `ready` once the node may report that it is ready.
 pub(crate) async fn run(node: &Node, files: Option<StartupFiles>, ready: &Arc<Notify>) -> Outcome {
     let Some(files) = files else {
         ready.notify_one();

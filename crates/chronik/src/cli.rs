@@ -1,4 +1,4 @@
-//! Connects the command line to the node, which `chronik-cli` does not link.
+//! Connects the command line to the node, because `chronik-cli` does not link the server.
 
 mod start;
 

@@ -1,5 +1,5 @@
-//! Connects the web console to the node. Neither crate depends on the other, so that the simulation
-//! does not compile the console, and the console cannot reach past the node's admission.
+//! Connects the web console to the node. Neither crate depends on the other, so that the simulation does not compile
+//! the console, and the console cannot bypass the node's admission checks.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use chronik_server::{Console, ConsoleRequest, ConsoleUser, Gateway};
 use chronik_settings::NodeConfig;
 use chronik_types::{NodeId, Principal};
 
-/// The console for a node with these settings; `None` if it is off.
+/// Creates the console for a node with these settings. Returns `None` if the console is off.
 pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
     let mode = match config.text("chronik.console.mode") {
         "off" => return None,
@@ -23,7 +23,7 @@ pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
         "read-write" => Mode::ReadWrite,
         _ => Mode::Auto,
     };
-    // A user is anonymous only if no listener authenticates.
+    // Any non-loopback listener counts as open, because a console user is anonymous only if no listener authenticates.
     let has_open_listener = config.listeners.iter().any(|own| !own.is_loopback());
     let options = Options {
         mode,

@@ -1,6 +1,7 @@
-//! Log lines: standard error, one line each, RFC 3339 UTC with milliseconds, text or JSON.
+//! Logs to standard error, one line per event, as text or JSON. Timestamps are RFC 3339 in UTC, with milliseconds.
 //!
-//! Levels can be changed while the process runs; what was set at start stays below the changes.
+//! Log levels can be changed at runtime. A change overrides the startup level, which applies again once the change is
+//! removed.
 
 mod events;
 mod rate_limit;
@@ -24,7 +25,8 @@ use tracing_subscriber::{EnvFilter, Layer as _, reload};
 
 use self::rate_limit::RateLimit;
 
-/// The client of buckets logs each retry, without an event name. The backup reports a failure once.
+/// Silences the object store client, which logs each retry without an event name. The backup reports each failure once
+/// instead.
 fn without_store_client(filter: EnvFilter) -> EnvFilter {
     filter.add_directive("object_store=off".parse().expect("the directive is valid"))
 }
@@ -67,9 +69,9 @@ type Reload = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
 
 /// The levels of this process's log.
 pub(crate) struct Levels {
-    /// The lines that the node keeps, whatever the levels.
+    /// The events that the node retains, regardless of the log levels.
     pub(crate) events: Arc<EventLog>,
-    /// What counted at start.
+    /// The filter directives from startup.
     directives: String,
     /// Whether the operator chose openraft's level at start.
     names_openraft: bool,
@@ -78,14 +80,15 @@ pub(crate) struct Levels {
 }
 
 impl Levels {
-    /// Called when the shutdown begins: openraft reports each of its channels that closes as an error.
+    /// Turns off openraft's log when the shutdown begins, because openraft logs an error for each of its channels that
+    /// closes.
     pub(crate) fn silence_openraft(&self) {
         let changed = self.changed.lock();
         if self.names_openraft || changed.keys().any(|name| name.starts_with(OPENRAFT)) {
             return;
         }
         let text = with_changes(&self.directives, &changed) + &format!(",{OPENRAFT}=off");
-        // After a failure the filter stays as it was, which only costs some log lines.
+        // If the reload fails, the old filter stays, which only causes a few extra log lines.
         let _ = (self.reload)(EnvFilter::new(with_logger_aliases(&text)));
     }
 }
@@ -130,7 +133,7 @@ impl LogLevels for Levels {
     }
 }
 
-/// The loggers' levels that a filter says; those it does not name have the root's.
+/// The level of each logger according to the startup filter. Loggers that the filter does not name get the root level.
 fn at_start(directives: &str) -> BTreeMap<String, LogLevel> {
     let mut named = BTreeMap::new();
     for directive in directives.split(',').map(str::trim) {
@@ -141,7 +144,7 @@ fn at_start(directives: &str) -> BTreeMap<String, LogLevel> {
             named.insert(name.to_owned(), level);
         }
     }
-    // A filter that says nothing of the rest lets only errors through.
+    // A filter without a default level lets only errors through.
     let root = *named
         .entry(ROOT_LOGGER.to_owned())
         .or_insert(LogLevel::Error);
@@ -151,7 +154,7 @@ fn at_start(directives: &str) -> BTreeMap<String, LogLevel> {
     named
 }
 
-/// The filter with what was changed since the start; a later directive wins.
+/// Appends the runtime changes to the startup filter. A later directive overrides an earlier one.
 fn with_changes(directives: &str, changed: &BTreeMap<String, LogLevel>) -> String {
     let mut text = directives.to_owned();
     for (name, level) in changed {

@@ -3,8 +3,8 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-/// Tells systemd (or whoever set `NOTIFY_SOCKET`) about our state. Without a socket this does
-/// nothing; a socket that does not listen must not stop a node.
+/// Sends a state notification to the service manager at `NOTIFY_SOCKET`, usually systemd. Does nothing if the variable
+/// is unset. A failure is only logged, because it must not stop the node.
 pub(crate) fn notify(state: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
         return;
@@ -23,7 +23,7 @@ pub(crate) fn notify(state: &str) {
     }
 }
 
-/// Sends `WATCHDOG=1` twice per interval that the service manager asked for.
+/// Sends `WATCHDOG=1` twice per watchdog interval of the service manager.
 pub(crate) struct Watchdog(Option<Duration>);
 
 impl Watchdog {

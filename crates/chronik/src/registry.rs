@@ -16,7 +16,8 @@ use chronik_server::{
 };
 use chronik_types::Timestamp;
 
-/// Every node has it, also without the listener: any replica of `_schemas` can become its leader.
+/// The schema registry. Every node has it, even without the registry listener, because any replica of `_schemas` can
+/// become the leader.
 pub(crate) struct Registry;
 
 impl SchemaRegistry for Registry {
@@ -180,7 +181,7 @@ fn without_body(request: &RegistryRequest) -> Request {
     }
 }
 
-/// The registry, for a client inside the node.
+/// A transport to the built-in registry, for a client inside the node.
 pub(crate) struct BuiltIn(pub(crate) Arc<dyn NodeAccess>);
 
 impl client::Transport for BuiltIn {
@@ -190,7 +191,7 @@ impl client::Transport for BuiltIn {
     }
 }
 
-/// Has the node serve a request of the registry's client.
+/// Converts a request of the registry client, passes it to `serve`, and converts the response.
 pub(crate) fn call(
     request: client::Request,
     serve: impl FnOnce(RegistryRequest) -> BoxFuture<'static, RegistryResponse>,

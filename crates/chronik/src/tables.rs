@@ -1,5 +1,5 @@
-//! Connects the writer and the catalog of Iceberg tables to the node. Neither crate depends on the other, so that
-//! the simulation does not compile Parquet, and the writer cannot reach past the node's admission.
+//! Connects the writer and the catalog of Iceberg tables to the node. Neither crate depends on the other, so that the
+//! simulation does not compile Parquet, and the writer cannot bypass the node's admission checks.
 
 use std::sync::Arc;
 
@@ -20,10 +20,11 @@ use tokio::sync::watch;
 
 use crate::registry::BuiltIn;
 
-/// `None` without `chronik.table.url`.
+/// Creates the table engine. Returns `None` if `chronik.table.url` is not set.
 pub(crate) fn of(env: &Env, config: &NodeConfig) -> Option<Arc<dyn TableEngine>> {
     let url = config.table_url.as_ref()?;
-    // One for each: a bucket's thread gets the priority of its first caller.
+    // The writer and the catalog each open their own store, because a bucket's thread inherits the priority of its
+    // first caller.
     let open = || chronik_cli::open_shared_store(url, config.remote_instance_credentials);
     let threads = config.table_writers;
     Some(Arc::new(Engine {

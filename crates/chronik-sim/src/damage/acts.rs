@@ -1,4 +1,4 @@
-//! What an operator does to the data directory of a stopped node.
+//! The mistakes that an operator makes with the data directory of a stopped node.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,24 +12,25 @@ use crate::machine::{DATA_DIR, Machine};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Act {
-    /// `find -mtime +N -delete` in the partitions' directories.
+    /// Old files are deleted from the partition directories, as by `find -mtime +N -delete`.
     GoneByAge,
-    /// The same on all nodes.
+    /// Old files are deleted from the partition directories of all nodes.
     GoneEverywhere,
-    /// Not an act, but what the advice is for: a wrong bit in every replica.
+    /// One bit is flipped in every replica. This is no operator's mistake, but it is the case that the nodes' advice is
+    /// meant for.
     CorruptEverywhere,
-    /// The newest records of every replica are cut off, so that its log is offline.
+    /// Every replica loses its newest records, so that its log goes offline.
     CutEverywhere,
-    /// The same on all nodes but one.
+    /// The replicas on all nodes but one lose their newest records.
     CutOnOthers,
     OlderFile,
     OlderDirectory,
     OldOverNew,
     NewOverOld,
-    /// The node runs once on the empty mount point.
+    /// The volume is not mounted, so the node runs once on the empty mount point.
     VolumeMissing,
     MovedAside,
-    /// The node does not return until the others have served.
+    /// The node stays down until the other nodes have served the topics.
     StaysDown,
 }
 
@@ -57,7 +58,7 @@ impl Act {
         matches!(self, Self::CutEverywhere | Self::CutOnOthers)
     }
 
-    /// Whether it is done to the cell's node, or to another one.
+    /// Whether the action affects a node. `is_chosen` says whether that is the node that the cell selects.
     pub(super) const fn reaches(self, is_chosen: bool) -> bool {
         match self {
             Self::CutOnOthers => !is_chosen,
@@ -65,7 +66,7 @@ impl Act {
         }
     }
 
-    /// `random` chooses among files. Returns the files that were changed.
+    /// Applies the action to a machine's disk, and returns the files that were changed. `random` chooses among files.
     pub(super) fn commit(
         self,
         machine: &mut Machine,
@@ -140,7 +141,7 @@ impl Act {
     }
 }
 
-/// All files of a topic's partition, and its segments.
+/// Returns all files of a topic's partition, and separately its segment files.
 fn partition_files(disk: &SimDisk, topic: &str) -> (Vec<PathBuf>, Vec<PathBuf>) {
     let all = files::list(disk, &Path::new(DATA_DIR).join(format!("{topic}-0")));
     let segments = all

@@ -1,4 +1,4 @@
-//! Runs the commands that the nodes' messages and the status name.
+//! Runs the commands that the nodes recommend in their log messages and in the cluster status.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::machine::{DATA_DIR, node_at, wall_millis};
 use crate::steered::Nodes;
 use crate::world::Stuck;
 
-/// `chronik log salvage` on a stopped node.
+/// Runs the equivalent of `chronik log salvage` on a stopped node.
 pub(super) fn salvage_logs(nodes: &mut Nodes<'_, '_>, node: NodeId) -> Result<(), Stuck> {
     let disk = nodes.disk(node).incarnation();
     let salvaged = nodes.ask("I12: a salvage does not end", async move {
@@ -40,7 +40,7 @@ pub(super) fn salvage_logs(nodes: &mut Nodes<'_, '_>, node: NodeId) -> Result<()
     salvaged.map_err(|error| Stuck(format!("a salvage fails: {error}")))
 }
 
-/// Stops, salvages and starts each node that the status names for an offline log, one at a time.
+/// Stops, salvages and restarts each node that has an offline log according to the cluster status, one node at a time.
 pub(super) fn salvage_offline_logs(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuck> {
     for node in (0..nodes.world.plan.machines).map(node_at) {
         let addresses = nodes.addresses();
@@ -67,7 +67,8 @@ pub(super) fn salvage_offline_logs(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuc
     Ok(())
 }
 
-/// `chronik cluster elect-leaders --unclean`, if a partition has no leader. Returns whether one had none.
+/// Runs the equivalent of `chronik cluster elect-leaders --unclean` if a partition has no leader. Returns whether the
+/// election was needed.
 pub(super) fn elect_uncleanly(nodes: &mut Nodes<'_, '_>) -> Result<bool, Stuck> {
     let image = nodes.until_all_show("I4: the nodes show different metadata", |_| true)?;
     if image
@@ -85,7 +86,8 @@ pub(super) fn elect_uncleanly(nodes: &mut Nodes<'_, '_>) -> Result<bool, Stuck> 
     Ok(true)
 }
 
-/// `chronik topic salvage --yes`, again while it reports that something is left. Returns the dropped offsets with their topics.
+/// Repeats the equivalent of `chronik topic salvage --yes` until it finds no more damage. Returns the dropped offset
+/// ranges with their topics.
 pub(super) fn salvage_topics(
     nodes: &mut Nodes<'_, '_>,
 ) -> Result<Vec<(String, Range<i64>)>, Stuck> {

@@ -1,6 +1,6 @@
-//! The kinds of file in a data directory, and what can happen to one.
+//! The kinds of file in a data directory, and the ways to damage them.
 //!
-//! Every run lists the directory, and fails on a kind that [`TARGETS`] lacks.
+//! Every run lists the data directory, and fails if it finds a kind of file that is not in [`TARGETS`].
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ pub(super) struct Target {
     which: Which,
 }
 
-/// Which of several such files, from the oldest to the newest.
+/// Selects one of several matching files, which are ordered from oldest to newest.
 #[derive(Clone, Copy, Debug)]
 enum Which {
     First,
@@ -65,10 +65,10 @@ pub(super) const TARGETS: [Target; 32] = [
     target("keyed-0", "segment-gaps", Which::Last),
 ];
 
-/// Files of a write, a deletion or a compaction that is under way.
+/// The suffixes of the temporary files of a write, a deletion or a compaction in progress.
 const TRANSIENT: [&str; 5] = [".tmp", ".deleted", ".cleaned", ".swap", ".unfinished"];
 
-/// Head, middle and end are those of the bytes in use, without a file's preallocated zeros.
+/// A kind of damage. Head, middle and end refer to the bytes in use, excluding a file's preallocated zeros.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Harm {
     BitInHead,
@@ -90,7 +90,7 @@ pub(super) const HARMS: [Harm; 7] = [
     Harm::Unreadable,
 ];
 
-/// Damages the file of a cell, and says which.
+/// Damages the file that the cell selects, and returns a description for the event log.
 pub(super) fn damage(disk: &SimDisk, cell: Cell) -> Result<String, Stuck> {
     let Cell { target, harm, .. } = cell;
     let mut files = list(disk, DATA_DIR.as_ref());
@@ -108,7 +108,7 @@ pub(super) fn damage(disk: &SimDisk, cell: Cell) -> Result<String, Stuck> {
     let dir = Path::new(DATA_DIR).join(target.dir);
     files.retain(|path| path.parent() == Some(&dir) && kind_of(path) == target.name);
     if target.dir == "journal" {
-        // By the sequence in the header.
+        // Journal files are ordered by the sequence number in their header.
         files.sort_by_key(|path| read(disk, path, 16));
     }
     let path = match target.which {
@@ -135,7 +135,7 @@ fn may_be_absent(cell: Cell) -> bool {
     match cell.target.name {
         ".kafka_cleanshutdown" => cell.moment != Moment::AfterStop,
         "disk-probe" | "#-#.snapshot" => cell.role == Role::Alone,
-        // These are written some time after a node was down, or after all replicas have compacted.
+        // These files are written only some time after a node was down, or after all replicas have compacted.
         "brokers-down" | "removal-offset" => true,
         _ => false,
     }
@@ -145,7 +145,7 @@ pub(super) fn spoil(bytes: &mut Vec<u8>, harm: Harm) {
     let Some(last) = bytes.iter().rposition(|byte| *byte != 0) else {
         return;
     };
-    // Not in a frame's padding.
+    // Skip zero bytes, so that the damage does not land in a frame's padding.
     let middle = (last / 2..last).find(|at| bytes[*at] != 0).unwrap_or(last);
     match harm {
         Harm::BitInHead => bytes[20.min(last / 4)] ^= 1,
@@ -157,7 +157,7 @@ pub(super) fn spoil(bytes: &mut Vec<u8>, harm: Harm) {
     }
 }
 
-/// All files below a directory.
+/// Lists all files below a directory, recursively.
 pub(super) fn list(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
     let entries = disk.list(dir).unwrap_or_default().into_iter();
     entries

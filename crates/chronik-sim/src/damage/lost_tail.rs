@@ -1,7 +1,7 @@
-//! The power of all nodes is cut, and one disk loses its last synced writes without a trace.
+//! All nodes lose power, and one disk loses its last synced writes without leaving a trace.
 //!
-//! Only the other replicas can show the loss: by their log ends in the election, or by what they knew to be committed.
-//! The seed's remainder by 3 chooses what they can go by.
+//! Only the other replicas can reveal the loss: through their log end offsets in the election, or through the high
+//! watermarks that they knew. The seed modulo 3 selects which evidence they have.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use crate::world::Stuck;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Evidence {
-    /// The cut comes before the high watermarks are checkpointed, and only two nodes return at first.
+    /// Power is cut before the high watermarks are checkpointed, and only two nodes return at first.
     LogEnds,
-    /// The cut comes after that.
+    /// Power is cut after the high watermarks are checkpointed.
     Both,
-    /// The topics have two replicas, and the intact one returns after the election.
+    /// The topics have two replicas, and the intact replica returns only after the election.
     LateReplica,
 }
 
@@ -39,7 +39,7 @@ pub fn run(seed: u64, level: Level) -> Report {
 
 fn play(nodes: &mut Nodes<'_, '_>, evidence: Evidence) -> Result<(), Stuck> {
     nodes.set("transaction.state.log.num.partitions", "1");
-    // A checkpoint would leave traces in other files.
+    // Keep the cleaner idle, because a checkpoint would leave traces of the lost writes in other files.
     nodes.set("log.cleaner.backoff.ms", "3600000");
     nodes.start_all()?;
     let is_late = evidence == Evidence::LateReplica;
@@ -73,7 +73,7 @@ fn play(nodes: &mut Nodes<'_, '_>, evidence: Evidence) -> Result<(), Stuck> {
             .world
             .start_node_after(place(node), Duration::from_millis(delay));
     }
-    // New records would take the offsets of the lost ones.
+    // If the loss went unnoticed, these records would get the offsets of the lost records.
     records.write(nodes, 1)?;
     nodes.until_ready()?;
     nodes.until_whole()?;

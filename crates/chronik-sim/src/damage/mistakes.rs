@@ -1,7 +1,9 @@
-//! An operator mishandles a data directory and then follows the nodes' advice, and nothing more is lost (I1, I4, I8).
+//! An operator mishandles a data directory and then follows the nodes' advice. The run checks that no further record is
+//! lost (I1, I4, I8).
 //!
-//! Each seed is one cell of the matrix: an act, the topics' replication, how the nodes stop, and the node's place in that.
-//! Records may be missing only where neither a replica nor the store is left with them, and only if a node has said so.
+//! Each seed is one cell of a matrix: the operator's action, how the topics are replicated, how the nodes stop, and the
+//! affected node's position in the stop order. Records may be missing only if no replica and no object store still has
+//! them, and only if a node has reported the loss.
 
 use std::time::Duration;
 
@@ -31,12 +33,12 @@ const LAYOUTS: [Layout; 7] = [
     Layout::SingleNode,
 ];
 const STOPS: [Stop; 3] = [Stop::OnlyThatNode, Stop::OneByOne, Stop::AllDie];
-/// The seeds from 1 to this one are the whole matrix. Later ones repeat it with other files and timings.
+/// The seeds from 1 to this number cover the whole matrix. Higher seeds repeat it with other files and timings.
 pub const CELLS: u64 = (ACTS.len() * LAYOUTS.len() * STOPS.len() * 3) as u64;
-/// A prime, so that few seeds are spread over all cells.
+/// A prime, so that even a few consecutive seeds are spread over the whole matrix.
 const STRIDE: u64 = 211;
 const FORKED: &str = "differs from that of the controller";
-/// For the scrub, and for elections that wait for log ends.
+/// Time for the scrub to run, and for elections that wait for log end offsets.
 const SETTLE: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,7 +48,7 @@ enum Layout {
     Memory,
     TwoReplicas,
     OneReplica,
-    /// One replica, and a store that has all its records.
+    /// One replica, and a backup in an object store that has all its records.
     BackedUp,
     SingleNode,
 }
@@ -54,7 +56,8 @@ enum Layout {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stop {
     OnlyThatNode,
-    /// A topic is created after the first. The last starts 6 s late.
+    /// The nodes stop one at a time, and a topic is created after the first has stopped. The last node restarts 6 s
+    /// late.
     OneByOne,
     AllDie,
 }
@@ -64,11 +67,11 @@ struct Cell {
     act: Act,
     layout: Layout,
     stop: Stop,
-    /// In the order of the stops, which begins with the compacted topic's replicas.
+    /// The affected node's position in the stop order, which begins with the replicas of the compacted topic.
     place: usize,
 }
 
-/// Runs the cell of a seed.
+/// Runs the matrix cell that the seed selects.
 #[must_use]
 pub fn run(seed: u64, level: Level) -> Report {
     let mut next = super::digits(seed % CELLS * STRIDE % CELLS);
@@ -89,7 +92,7 @@ pub fn run(seed: u64, level: Level) -> Report {
         has_forked = nodes.world.recorder.has_noted(0, FORKED);
         played
     });
-    // Two histories break these, and a node has said so.
+    // A forked metadata log causes these violations. They are tolerated if a node has reported the fork.
     let follows_from_fork = |violation: &String| {
         ["has another image of entry", "has several leaders in epoch"]
             .iter()
@@ -112,7 +115,7 @@ impl Cell {
         )
     }
 
-    /// Whether the store must make up for the act, because the rest of the log is still there.
+    /// Whether the lost records must be restored from the object store, because the rest of the log still exists.
     fn is_repaired_from_store(self) -> bool {
         self.layout == Layout::BackedUp
             && (self.act == Act::GoneByAge || self.act.is_on_several_nodes())
@@ -219,7 +222,8 @@ fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
     records.write(nodes, 1)
 }
 
-/// Returns the order of the nodes, and a copy of the victim's disk from half way, taken while it ran or while it was stopped.
+/// Starts the cluster and writes records. Also returns the stop order of the nodes, and a copy of the victim's disk
+/// taken halfway through the writes, while the node was either running or stopped.
 fn fill(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(Records, Vec<NodeId>, SimDisk), Stuck> {
     nodes.set("transaction.state.log.num.partitions", "1");
     if cell.layout == Layout::BackedUp {
@@ -255,12 +259,12 @@ fn fill(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(Records, Vec<NodeId>, 
     nodes.until_ready()?;
     nodes.until_whole()?;
     records.write(nodes, 3)?;
-    // Until the logs are compacted, and the high watermarks are stored.
+    // Wait until the logs are compacted and the high watermarks are checkpointed.
     nodes.run_for(Duration::from_secs(6))?;
     Ok((records, order, older))
 }
 
-/// Returns the nodes that are down.
+/// Stops nodes as the cell specifies, and returns the stopped nodes.
 fn stop(
     nodes: &mut Nodes<'_, '_>,
     cell: Cell,
@@ -296,7 +300,8 @@ fn stop(
     Ok(stopped)
 }
 
-/// Does what it takes for all nodes to run. False if a single node has said that it needs a backup.
+/// Takes the steps that get all nodes running again. Returns false if a single node has reported that it needs a
+/// backup.
 fn bring_back(
     nodes: &mut Nodes<'_, '_>,
     cell: Cell,
@@ -319,7 +324,7 @@ fn bring_back(
         }
     } else if cell.act.cuts_logs() {
         nodes.until_ready()?;
-        // An operator may try this first.
+        // An operator may try an unclean election before salvaging the logs.
         if nodes.draw(2) == 0 {
             advice::elect_uncleanly(nodes)?;
         }
@@ -343,7 +348,8 @@ fn bring_back(
     nodes.until_ready().map(|()| true)
 }
 
-/// Whether the operator has chosen an older state of a log's last replica, or a node has reported its loss.
+/// Whether the end of a log may be missing, because the operator has restored an older state of its only replica, or
+/// because a node has reported the loss.
 fn may_lack_end(nodes: &Nodes<'_, '_>, cell: Cell, since: usize) -> bool {
     let has_noted = |words| nodes.world.recorder.has_noted(since, words);
     if cell.has_one_replica() {

@@ -1,5 +1,5 @@
-//! The records of a damage run: numbered values in a plain topic with aborted transactions between them, and in a
-//! compacted topic with superseded ones.
+//! The records of a damage run: numbered values in a plain topic, mixed with aborted transactions, and in a compacted
+//! topic, mixed with superseded records.
 
 use std::error::Error;
 use std::ops::Range;
@@ -22,7 +22,7 @@ const PARTITION: PartitionId = PartitionId::new(0);
 const SUPERSEDED: &str = "superseded";
 const PER_ROUND: usize = 3;
 
-/// What was acknowledged so far.
+/// The records that were acknowledged so far.
 pub(super) struct Records {
     count: usize,
 }
@@ -63,7 +63,7 @@ impl Records {
         Ok(Self { count: 0 })
     }
 
-    /// Each round fills most of a segment of both topics.
+    /// Writes `rounds` rounds of records. Each round fills most of a segment in both topics.
     pub(super) fn write(&mut self, nodes: &mut Nodes<'_, '_>, rounds: usize) -> Result<(), Stuck> {
         let numbers = self.count..self.count + rounds * PER_ROUND;
         self.count = numbers.end;
@@ -74,7 +74,8 @@ impl Records {
         written.map_err(|error| Stuck(format!("a write fails: {error}")))
     }
 
-    /// Reads both topics from their start. Only errors that a client retries may come between.
+    /// Reads both topics from the start, and checks that they hold exactly the acknowledged records. Only retriable
+    /// errors are tolerated.
     pub(super) fn check(&self, nodes: &mut Nodes<'_, '_>) -> Result<(), Stuck> {
         let expected: Vec<_> = (0..self.count).map(value).collect();
         for topic in [PLAIN, KEYED] {
@@ -97,7 +98,7 @@ impl Records {
     }
 }
 
-/// The committed values of a topic, with their offsets.
+/// Reads the committed values of a topic, with their offsets.
 pub(super) fn stored(
     nodes: &mut Nodes<'_, '_>,
     topic: &'static str,
@@ -142,7 +143,7 @@ pub(super) async fn connect(addresses: &[String]) -> Client {
     }
 }
 
-/// The first records have aborted transactions between them.
+/// Writes the numbered records. The first call of a run also writes aborted transactions between them.
 async fn write(addresses: Vec<String>, numbers: Range<usize>) -> Result<(), Box<dyn Error>> {
     let client = connect(&addresses).await;
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;

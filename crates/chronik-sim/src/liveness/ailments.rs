@@ -1,4 +1,4 @@
-//! The faults of the liveness scenario: what they are, and when they are in force.
+//! The faults of the liveness scenario: their kinds, and when they are active.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::machine::{INTERNAL_PORT, place};
 use crate::trouble::millis;
 use crate::world::World;
 
-/// What is wrong with a node.
+/// The kind of a node's fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     Links(LinkFault, Direction),
@@ -33,9 +33,9 @@ pub(super) enum Direction {
 pub(super) struct Ailment {
     pub(super) node: NodeId,
     pub(super) kind: Kind,
-    /// The other ends of the links that it strikes.
+    /// The nodes at the other ends of the affected links.
     pub(super) peers: Vec<NodeId>,
-    /// An intermittent fault is in force for the first of these times in every second one.
+    /// For an intermittent fault: how long it is active in each period, and the length of the period.
     pub(super) rhythm: Option<(Duration, Duration)>,
 }
 
@@ -70,12 +70,12 @@ impl Ailment {
         }
     }
 
-    /// Whether it shows all the time, so that the shorter bound holds.
+    /// Whether the fault has an effect all the time, so that the shorter bound applies.
     pub(super) fn is_lasting(&self) -> bool {
         self.rhythm.is_none() && !matches!(self.kind, Kind::Links(LinkFault::Lossy(_), _))
     }
 
-    /// From one node to another.
+    /// The affected links, each as source node, destination node and fault.
     pub(super) fn links(&self) -> Vec<(NodeId, NodeId, LinkFault)> {
         let Kind::Links(fault, direction) = self.kind else {
             return Vec::new();
@@ -94,12 +94,12 @@ impl Ailment {
     }
 }
 
-/// The disk faults that are injected.
+/// Injects faults, and tracks the disk faults that are currently injected.
 #[derive(Default)]
 pub(super) struct Injector(Vec<(NodeId, Kind, FaultId)>);
 
 impl Injector {
-    /// Puts these faults in force as their rhythms say, and ends all others.
+    /// Activates those of the given faults that are due at the current time, and ends all other faults.
     pub(super) fn apply(&mut self, world: &World<'_>, ailments: &[Ailment]) {
         let now = world.sim.elapsed().as_millis();
         let active: Vec<_> = ailments

@@ -1,12 +1,17 @@
-//! Runs one schedule of faults twice, with `chronik.step.aside.enable` on and off. On is never worse (I23):
+//! Runs one schedule of faults twice, with `chronik.step.aside.enable` on and off. The run with the setting on must
+//! never be worse, within these allowances (I23):
 //!
 //! | measure | allowance |
 //! |---|---|
 //! | each partition's longest time without an acknowledged write | the time of a handover |
 //! | the acknowledged writes | a tenth, for the handovers, and because lost packets differ between the runs |
-//! | for how much of the last 15 s one more crash would take each partition offline | 5 s, because fencings differ between the runs |
+//! | the time in the last 15 s in which one more crash would take a partition offline | 5 s, because fencings differ |
+//!
+//! One case is left out. A follower that cannot replicate leaves an ISR of two within seconds, and otherwise after
+//! `replica.lag.time.max.ms`. If the leader is lost in between, the run that has kept writes waiting still has a replica.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use chronik_controller::{MetadataImage, PartitionRegistration};
@@ -22,10 +27,13 @@ use crate::world::Stuck;
 
 /// The seeds up to this one are known cases.
 pub const KNOWN_CASES: u64 = schedule::KNOWN_CASES;
-/// The ISRs are compared over this last part of a run, because they change while a fault comes and goes.
+/// The ISRs are compared over this final period of a run, not at one instant, because they change as a fault comes and
+/// goes.
 const ENDING: Duration = Duration::from_secs(15);
+/// A partition without an acknowledged write for this long is stalled.
+const STALL: Duration = Duration::from_secs(3);
 
-/// What one run has shown.
+/// The measurements of one run.
 #[derive(Debug, Default)]
 struct Outcome {
     partitions: BTreeMap<PartitionId, PartitionOutcome>,
@@ -33,17 +41,24 @@ struct Outcome {
     unmet: Vec<String>,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct PartitionOutcome {
+    /// The times without an acknowledged write that are longer than [`STALL`].
+    stalls: Vec<Range<Duration>>,
+    /// When the leader last became the only member of the ISR.
+    alone_since: Option<Duration>,
+    /// `alone_since`, if that leader was then lost.
+    lost_alone_since: Option<Duration>,
     longest_outage: Duration,
     writes: usize,
-    /// For how much of the ending it had fewer than two replicas that could lead.
+    /// How long the partition had fewer than two replicas that could lead, during the final period.
     exposed: Duration,
-    /// Whether it took a write in the ending. Without a controller, the ISRs say nothing about that.
+    /// Whether the partition acknowledged a write during the final period. The ISR does not show that if there is no
+    /// controller.
     is_online: bool,
 }
 
-/// Runs one seed. The report is that of the run with the setting on, and its log ends with that of the other.
+/// Runs one seed. Returns the report of the run with the setting on, with the other run's event log appended.
 #[must_use]
 pub fn run(seed: u64, level: Level) -> Report {
     let (without, off) = run_once(seed, "false", level);
@@ -69,7 +84,14 @@ pub fn run(seed: u64, level: Level) -> Report {
 
 fn compare(on: &Outcome, off: &Outcome) -> Vec<String> {
     let mut worse = Vec::new();
+    let mut writes = [0, 0];
     for ((id, on), off) in on.partitions.iter().zip(off.partitions.values()) {
+        let was_stalled = |time| off.stalls.iter().any(|stall| stall.contains(&time));
+        if on.lost_alone_since.is_some_and(was_stalled) {
+            continue;
+        }
+        writes[0] += on.writes;
+        writes[1] += off.writes;
         if on.longest_outage > off.longest_outage + BOUND
             || (on.exposed > off.exposed + ENDING / 3 && off.is_online)
         {
@@ -78,12 +100,7 @@ fn compare(on: &Outcome, off: &Outcome) -> Vec<String> {
             ));
         }
     }
-    let [on, off] = [on, off].map(|run| {
-        run.partitions
-            .values()
-            .map(|partition| partition.writes)
-            .sum::<usize>()
-    });
+    let [on, off] = writes;
     if on < off - off / 10 {
         worse.push(format!(
             "{on} writes were acknowledged, and without stepping aside {off}"
@@ -97,7 +114,8 @@ fn run_once(seed: u64, is_enabled: &'static str, level: Level) -> (Report, Outco
     let mut outcome = Outcome::default();
     let report = steered::run_long(steered::with_defaults(seed), layout.nodes, level, |nodes| {
         nodes.set("chronik.step.aside.enable", is_enabled);
-        // With the small files of other scenarios, a slow disk would mostly wait for checkpoints.
+        // With the small journal files of the other scenarios, a node with a slow disk would mostly wait for
+        // checkpoints.
         nodes.set("chronik.journal.file.bytes", "16777216");
         nodes.set("chronik.checkpoint.max.bytes", "16777216");
         outcome = measure(nodes, seed, layout)?;
@@ -144,6 +162,17 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
             .next()
             .and_then(|(_, state)| state.leader);
         run.suffer(&schedule.at(time, leader, &run.all), STEP)?;
+        for (id, state) in partitions(&image) {
+            let partition = outcome.partitions.entry(id).or_default();
+            match state.isr.len() {
+                0 => {
+                    partition.lost_alone_since =
+                        partition.lost_alone_since.or(partition.alone_since)
+                }
+                1 => partition.alone_since = partition.alone_since.or(Some(began + time)),
+                _ => partition.alone_since = None,
+            }
+        }
         for (id, state) in partitions(&image).filter(|_| time + ENDING + STEP >= LENGTH) {
             let eligible = state
                 .isr
@@ -166,6 +195,8 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
             .collect();
         let partition = outcome.partitions.entry(*id).or_default();
         partition.writes = times.len() - 2;
+        let gaps = times.windows(2).map(|pair| pair[0]..pair[1]);
+        partition.stalls = gaps.filter(|gap| gap.end - gap.start > STALL).collect();
         partition.is_online = successes
             .last()
             .is_some_and(|at| *at + ENDING > began + LENGTH);

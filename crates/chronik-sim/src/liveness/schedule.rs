@@ -1,6 +1,6 @@
-//! The faults of a comparison, and when they begin and end. Both runs of a seed get the same.
+//! The faults of a comparison, and when they begin and end. Both runs of a seed get the same schedule.
 //!
-//! The first seeds are known cases, and the others are drawn.
+//! The first seeds are known cases, and the other seeds draw random faults.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,35 +13,35 @@ use super::ailments::{Ailment, Direction, Kind};
 use super::workload::Load;
 use crate::trouble::millis;
 
-/// The seeds of [`Schedule::known`].
+/// The number of seeds that [`Schedule::known`] handles.
 pub(super) const KNOWN_CASES: u64 = 14;
 /// How long a run lasts after the first fault has begun.
 pub(super) const LENGTH: Duration = Duration::from_secs(70);
 
-/// A fault that the leader of the first partition has, as long as it leads.
+/// A saturated outbound link. This fault affects whichever node currently leads the first partition.
 const FULL_LINK: Kind = Kind::Links(LinkFault::Slow(7_000), Direction::Outbound);
 const CUT: Kind = Kind::Links(LinkFault::Cut, Direction::Both);
 const PORT_CLOSED: Kind = Kind::Links(LinkFault::PortClosed, Direction::Inbound);
 
-/// What a known case must show with the setting on, beyond being no worse than without.
+/// A condition that a known case must meet with the setting on, in addition to being no worse than with it off.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Expectation {
-    /// The first partition changes its leader at most so often.
+    /// The first partition changes its leader at most this many times.
     MovesAtMost(i64),
-    /// The status reports a full link.
+    /// The cluster status reports a saturated link.
     FullLink,
-    /// No write waits for longer than a handover may take, beyond this time that no remedy can save.
+    /// No write waits longer than this unavoidable outage plus the time allowed for a handover.
     WritesResume(Duration),
     TermsAtMost(i64),
-    /// So many nodes notice that they are cut off.
+    /// This many nodes notice that they are cut off.
     CutOff(usize),
-    /// This node is in every ISR that does not have the other.
+    /// The first node is in the ISR of each of its partitions that has no replica on the second node.
     KeepsIsrsWithout(NodeId, NodeId),
     NoneAsideAtTheEnd,
     StepsAside,
 }
 
-/// What is known before the cluster starts.
+/// The parameters that are fixed before the cluster starts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Layout {
     pub(super) nodes: usize,
@@ -71,7 +71,7 @@ impl Layout {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Schedule {
     faults: Vec<(Range<Duration>, Ailment)>,
-    /// It moves with the leadership of the first partition.
+    /// A fault that affects whichever node currently leads the first partition.
     load: Option<Kind>,
     pub(super) kill: Option<(Duration, NodeId)>,
     pub(super) expectations: Vec<Expectation>,
@@ -92,7 +92,8 @@ const fn from_second(second: u64) -> Range<Duration> {
 }
 
 impl Schedule {
-    /// `all` begins with the controller. `replicas` has those of each partition.
+    /// Returns the schedule of a seed. `all` lists the nodes, beginning with the controller. `replicas` lists the
+    /// replicas of each partition.
     pub(super) fn of(seed: u64, all: &[NodeId], replicas: &[Vec<NodeId>]) -> Self {
         if seed <= KNOWN_CASES {
             Self::known(seed, all, replicas)
@@ -135,7 +136,7 @@ impl Schedule {
                     .iter()
                     .find(|node| !pair.contains(node))
                     .unwrap_or(&all[0]);
-                // Only one end loses its connections, so that the other one steps aside.
+                // Only one end of the link loses its connections, so that the node at the other end steps aside.
                 let closed = ailment(pair[1], PORT_CLOSED, &[unrelated]);
                 schedule.faults.push((from_second(0), closed));
                 schedule.kill = (seed == 5).then_some((Duration::from_secs(25), pair[0]));
@@ -190,7 +191,7 @@ impl Schedule {
         let mut nodes = all.to_vec();
         nodes.sort_by_cached_key(|_| rng.next_u64());
         let mut schedule = Self::default();
-        // A third of the faults heal.
+        // A third of the faults are temporary.
         let span = |begin: Duration| match rng.below(3) {
             0 => begin..begin + millis(&rng, 3_000, 30_000),
             _ => begin..Duration::MAX,
@@ -234,7 +235,7 @@ impl Schedule {
         );
     }
 
-    /// The faults that are in force at a time, while `leader` leads the first partition.
+    /// The faults that are active at `time`, given that `leader` leads the first partition.
     pub(super) fn at(
         &self,
         time: Duration,

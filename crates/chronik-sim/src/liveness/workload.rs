@@ -1,4 +1,4 @@
-//! Clients with default timeouts that each repeat one job, and note when it succeeds.
+//! Clients with default timeouts. Each client repeats one job and records when it succeeds.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,9 +21,9 @@ use crate::recorder::Recorder;
 pub(super) const TOPIC: &str = "live";
 const TRANSACTIONS_TOPIC: &str = "atomic";
 const PAUSE: Duration = Duration::from_millis(450);
-/// Larger than a packet.
+/// The size of a record, which is larger than a packet.
 const RECORD_BYTES: usize = 16_000;
-/// For each record of a replay, which makes it about 2 MB/s.
+/// The pause per record after a replay, which limits replays to about 2 MB/s.
 const REPLAY_PAUSE: Duration = Duration::from_millis(4);
 
 type Failed = Box<dyn Error>;
@@ -43,21 +43,21 @@ pub(super) enum Job {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Load {
     AllJobs,
-    /// A writer for each partition of a topic with so many replicas.
+    /// One writer for each partition of a topic with this replication factor.
     Writers {
         replicas: usize,
         has_replay: bool,
     },
 }
 
-/// What the clients have seen.
+/// The clients' observations.
 #[derive(Default)]
 pub(super) struct Observed {
-    /// When each job has succeeded.
+    /// The times at which each job succeeded.
     pub(super) successes: BTreeMap<Job, Vec<Duration>>,
-    /// When the status checks that found the cluster healthy began and ended.
+    /// The start and end time of each status check that found the cluster healthy.
     pub(super) healthy: Vec<(Duration, Duration)>,
-    /// Of the last status check.
+    /// The problems that the last status check reported.
     pub(super) problems: Vec<String>,
     /// The number in the record at each offset, as acknowledged or read.
     records: BTreeMap<(PartitionId, Offset), u64>,
@@ -83,7 +83,7 @@ fn record(number: u64, bytes: usize) -> ProducerRecord {
 }
 
 impl Workload {
-    /// One for each node.
+    /// The partitions of the topic. There are as many as there are nodes.
     fn partitions(&self) -> impl Iterator<Item = PartitionId> {
         (0..).map(PartitionId::new).take(self.addresses.len())
     }
@@ -104,7 +104,7 @@ impl Workload {
             .collect()
     }
 
-    /// Runs for ever. Each client is given the address of one node.
+    /// Runs the workload forever. Each client bootstraps from the address of one node.
     pub(super) async fn run(self) {
         let count = self.addresses.len();
         let client = Client::connect(&self.addresses)
@@ -161,7 +161,7 @@ impl Workload {
         }
     }
 
-    /// Returns only with an error.
+    /// Repeats a job until it fails.
     async fn repeat(&self, job: Job, client: &Client) -> Result<(), Failed> {
         match job {
             Job::Write(partition) => self.write(client, partition).await,

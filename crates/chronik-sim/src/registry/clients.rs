@@ -1,7 +1,7 @@
 //! A writer and a reader of the schema registry on each node, and the check of their responses (I17).
 //!
-//! They run in the node's process, because the simulation has no HTTP, and so keep using a node that is
-//! cut off from the others.
+//! The clients run in the node's process, because the simulation has no HTTP. They therefore keep using their node even
+//! when it is cut off from the other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,7 +13,7 @@ use chronik_server::{Node, RegistryRequest};
 use crate::recorder::Recorder;
 use crate::trouble::{coin, millis};
 
-/// Clones share their state, which outlives the nodes.
+/// The registry clients of all nodes. Clones share their state, which outlives the nodes.
 #[derive(Clone)]
 pub(crate) struct RegistryClients {
     ledger: Arc<Mutex<Ledger>>,
@@ -21,7 +21,7 @@ pub(crate) struct RegistryClients {
     rng: Rng,
 }
 
-/// What the clients do.
+/// What the clients are currently doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Phase {
     #[default]
@@ -138,7 +138,7 @@ impl RegistryClients {
         }
     }
 
-    /// An acknowledged id. Half of the time it is the newest, which a replaced leader lacks.
+    /// Picks an acknowledged id. Half of the time it picks the newest id, which a deposed leader would lack.
     fn pick(&self) -> Option<(u32, String)> {
         let ledger = self.ledger();
         let (newest, _) = ledger.names.last_key_value()?;

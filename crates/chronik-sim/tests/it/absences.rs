@@ -1,4 +1,4 @@
-//! The `absences` scenario: it reaches rebuilds, and finds nothing.
+//! Tests that the `absences` scenario causes replica rebuilds and finds no violation.
 
 use chronik_sim::Scenario;
 use tracing::Level;

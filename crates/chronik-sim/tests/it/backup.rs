@@ -1,4 +1,4 @@
-//! The `backup` scenario: it repeats itself, and finds nothing.
+//! Tests that the `backup` scenario is deterministic and finds no violation.
 
 use chronik_sim::{Report, Scenario};
 use tracing::Level;

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 const BYTES: usize = 250_000;
 
-/// The simulated time in which two connections to a port each deliver [`BYTES`].
+/// The simulated time that two connections to a port need to deliver [`BYTES`] each.
 fn transfer_time(port: u16) -> Duration {
     net::set_bandwidth(Some(Bandwidth {
         port: 1,

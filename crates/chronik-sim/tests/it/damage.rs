@@ -8,7 +8,7 @@ use tracing::Level;
 
 use crate::{assert_clean, seeds};
 
-/// A sample; `cargo xtask sim matrix` runs all cells.
+/// Runs a sample of the cells; `cargo xtask sim matrix` runs all of them.
 #[test]
 fn no_damaged_file_costs_a_record() {
     for seed in 1..=24 {
@@ -33,7 +33,7 @@ fn each_broken_variant_names_a_cell_that_shows_it() {
     assert_eq!(Vec::from_iter(found.map(|(name, _)| name)), names);
 }
 
-/// A sample; `cargo xtask sim all-mistakes` runs all cells.
+/// Runs a sample of the cells; `cargo xtask sim all-mistakes` runs all of them.
 #[test]
 fn no_mistake_or_remedy_of_an_operator_costs_a_further_record() {
     for seed in 1..=20 {

@@ -1,4 +1,4 @@
-//! The `groups` scenario: it compacts the groups' records, and finds nothing.
+//! Tests that the `groups` scenario compacts the groups' records and finds no violation.
 
 use chronik_sim::Scenario;
 use tracing::Level;

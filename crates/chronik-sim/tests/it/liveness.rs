@@ -1,4 +1,4 @@
-//! Faults of a minority that never end.
+//! Tests with permanent faults on a minority of the nodes.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ fn an_idle_follower_reconnects_when_its_requests_no_longer_arrive() {
     assert_eq!(report.violations, [""; 0]);
     let text = report.log.text();
     let (_, after) = text.split_once("the requests are lost").unwrap();
-    // The other one has missed responses.
+    // Two fetchers wait, because the cut also drops the responses to the other node's fetches.
     assert_eq!(after.matches("replica_fetcher_waits").count(), 2, "{after}");
 }
 

@@ -1,4 +1,5 @@
-//! The simulation: that it repeats itself, that nodes keep their promises, and that it can fail.
+//! Tests that the simulation is deterministic, that the nodes maintain their invariants, and that the simulation can
+//! detect violations.
 
 mod absences;
 mod backup;
@@ -43,7 +44,7 @@ fn assert_clean(name: &str, seed: u64, report: &Report) {
     );
 }
 
-/// Whether one of them also compacted the committed offsets.
+/// Asserts that each seed passes. Returns whether any seed compacted the committed offsets.
 fn assert_nodes_clean(seeds: impl Iterator<Item = u64>) -> bool {
     let mut compacted = false;
     for seed in seeds {
@@ -74,7 +75,7 @@ fn three_nodes_repeat_themselves_too() {
     assert_repeats(cluster);
 }
 
-// Two tests, so that two cores share them.
+// The seeds are split into two tests, so that they run on two cores.
 #[test]
 fn a_node_keeps_its_promises_through_crashes_and_failing_disks_seeds_1_to_10() {
     let compacted = assert_nodes_clean(1..=10);
@@ -86,8 +87,8 @@ fn a_node_keeps_its_promises_through_crashes_and_failing_disks_seeds_11_to_20() 
     assert_nodes_clean(seeds(2, 11..=20));
 }
 
-/// Runs the first two seeds. A full run takes all, and further ones until the rare events below have
-/// occurred: which seeds have them changes with every change of timing. All that run must be clean.
+/// Asserts that the first two seeds pass. A full run checks all seeds, and then further seeds until the rare events
+/// below have occurred, because any change of timing changes which seeds produce them.
 fn assert_clusters_clean(seeds: std::ops::RangeInclusive<u64>) {
     if !is_full() {
         let run = |seed| assert_clean("cluster", seed, &cluster(seed));
@@ -126,7 +127,7 @@ fn assert_clusters_clean(seeds: std::ops::RangeInclusive<u64>) {
     assert!(compacted, "no seed compacts the topic with keys");
 }
 
-// Two tests, so that the cores share them.
+// The seeds are split into two tests, so that they run on two cores.
 #[test]
 fn three_nodes_keep_their_promises_through_every_trouble_seeds_1_to_15() {
     assert_clusters_clean(1..=15);
@@ -148,10 +149,11 @@ fn three_nodes_keep_their_promises_while_their_links_flip_bits() {
     assert!(was_noticed, "no node logs a corrupt message");
 }
 
-/// Three nodes with one kind of trouble; whether the log says all of this about it.
+/// Runs three nodes with one kind of fault, and asserts that the event log contains all these texts.
 fn says(kind: &str, all: &[&str]) {
     let kind = kind.parse().expect("it is a kind");
-    // It depends on whom the trouble strikes: a controller with an old copy of its disk just catches up.
+    // Try several seeds, because the messages depend on which node has the fault: a controller with an old copy of its
+    // disk just catches up.
     let is_said = (1..=3).any(|seed| {
         let report = cluster_scenario::run(seed, Some(kind), Level::INFO);
         assert!(report.violations.is_empty(), "{:#?}", report.violations);

@@ -1,4 +1,4 @@
-//! The `migration` scenario: it repeats itself, and finds nothing.
+//! Tests that the `migration` scenario is deterministic and finds no violation.
 
 use chronik_sim::{Report, Scenario};
 use tracing::Level;

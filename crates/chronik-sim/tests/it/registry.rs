@@ -1,4 +1,4 @@
-//! The `registry` scenario finds nothing.
+//! Tests that the `registry` scenario finds no violation.
 
 use chronik_sim::Scenario;
 use tracing::Level;

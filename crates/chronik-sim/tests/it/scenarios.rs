@@ -1,6 +1,6 @@
-//! The scenarios of `docs/scenarios.md` by name, on simulated nodes.
+//! The numbered scenarios of `docs/scenarios.md`, on simulated nodes.
 //!
-//! All times are virtual and follow from the seed: a limit is kept in every run, or in none.
+//! All times are virtual and determined by the seed, so a time limit is met either in every run or in none.
 
 mod classes;
 mod clients;
@@ -27,12 +27,13 @@ use tracing::Level;
 
 const ALL: [NodeId; 3] = [NodeId::new(1), NodeId::new(2), NodeId::new(3)];
 const FIRST: PartitionId = PartitionId::new(0);
-/// When simulations begin, in milliseconds since 1970: no retention minds such a record.
+/// The time at which simulations begin, in milliseconds since 1970. Retention does not delete a record with this
+/// timestamp.
 const RECENT: i64 = 1_700_000_000_000;
-/// Between two looks at something that changes by itself.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Runs the steps with one node or three; whatever is promised has to hold.
+/// Runs the steps against one node or three, and asserts that there is no violation.
 fn run(
     seed: u64,
     nodes: usize,
@@ -62,7 +63,7 @@ fn on_three(seeds: RangeInclusive<u64>, steps: impl Fn(&mut Nodes<'_, '_>) -> Re
     }
 }
 
-/// All nodes in an order from the seed.
+/// All nodes, in an order drawn from the seed.
 fn in_any_order(nodes: &Nodes<'_, '_>) -> [NodeId; 3] {
     let mut order = ALL;
     order.rotate_left(usize::try_from(nodes.draw(3)).unwrap());
@@ -72,8 +73,8 @@ fn in_any_order(nodes: &Nodes<'_, '_>) -> [NodeId; 3] {
     order
 }
 
-/// A client that reaches the cluster through the first of these that answers. It asks again soon, so
-/// that what takes long is the nodes' doing.
+/// Connects a client through the first of these addresses that responds. The client retries quickly, so that any long
+/// delay is caused by the nodes.
 async fn connect(addresses: &[String]) -> Client {
     let options = ClientOptions {
         backoff_max: Duration::from_millis(50),
@@ -87,7 +88,7 @@ async fn connect(addresses: &[String]) -> Client {
     }
 }
 
-/// Makes a topic with as many replicas as there are nodes.
+/// Creates a topic with a replica on every node, unless it exists.
 async fn make(client: &Client, name: &str, partitions: i32) {
     let topic = NewTopic {
         name: name.to_owned(),
@@ -95,13 +96,13 @@ async fn make(client: &Client, name: &str, partitions: i32) {
         ..NewTopic::default()
     };
     if let Err(error) = client.create_topic(&topic).await {
-        // An earlier try has made it, and its answer was lost.
+        // An earlier attempt created the topic, and its response was lost.
         assert_eq!(error.code(), Some(ErrorCode::TopicAlreadyExists), "{error}");
     }
 }
 
-/// Writes to the first partition of a topic, which is made if need be. Where the record is, once all
-/// replicas in sync have it.
+/// Writes a record to the first partition of a topic, which is created if needed. Returns the record's offset once the
+/// whole ISR has it.
 async fn write(client: Client, topic: &str, value: String) -> Offset {
     let options = ProducerOptions {
         missing: IfMissing::Create,
@@ -117,7 +118,7 @@ async fn write(client: Client, topic: &str, value: String) -> Offset {
     sent.await.unwrap().offset.unwrap()
 }
 
-/// All values in the first partition of a topic, in their order.
+/// Reads all values in the first partition of a topic, in order.
 async fn read(client: Client, topic: &str) -> Vec<Bytes> {
     let range = PartitionRange {
         topic: topic.to_owned(),
@@ -134,19 +135,19 @@ async fn read(client: Client, topic: &str) -> Vec<Bytes> {
     values
 }
 
-/// What a node tells of the cluster and of all topics.
+/// Fetches the metadata of the cluster and of all topics from one node.
 async fn tell(address: String) -> Result<Told, ClientError> {
     let client = Client::connect(&[address]).await?;
     client.all_topics().await?;
     Ok(Told::clone(&client.cluster()))
 }
 
-/// What these nodes tell, as soon as it is the same and as it should be.
+/// Waits until these nodes return the same metadata and it meets the condition. Returns that metadata.
 async fn all_tell(addresses: Vec<String>, is_so: impl Fn(&Told) -> bool) -> Told {
     loop {
         let mut all = Vec::new();
         for address in &addresses {
-            // Who is only starting tells nothing yet.
+            // A node that is still starting returns no metadata.
             all.extend(tell(address.clone()).await.ok());
         }
         let is_same = all.iter().all(|told| *told == all[0] && is_so(told));
@@ -157,7 +158,7 @@ async fn all_tell(addresses: Vec<String>, is_so: impl Fn(&Told) -> bool) -> Told
     }
 }
 
-/// Whether so many nodes are there, and in sync with every partition.
+/// Whether the metadata lists this many brokers, and every partition has a leader and all of them in its ISR.
 fn are_in_sync(told: &Told, nodes: usize) -> bool {
     let partitions = told.topics.values().flat_map(|t| t.partitions.values());
     let mut partitions = partitions.map(|p| p.leader.is_some() && p.isr.len() == nodes);

@@ -1,4 +1,4 @@
-//! The `transactions` scenario: it repeats itself, reaches its rare events, and finds nothing.
+//! Tests that the `transactions` scenario is deterministic, produces its rare events, and finds no violation.
 
 use std::ops::RangeInclusive;
 
@@ -11,7 +11,8 @@ fn run(seed: u64) -> Report {
     cluster_scenario::transactions::run(seed, None, Level::INFO)
 }
 
-/// Runs the first two seeds. A full run takes all, and further ones until the log has shown each event.
+/// Asserts that the first two seeds pass. A full run checks all seeds, and then further seeds until each rare event has
+/// occurred.
 fn assert_seeds_clean(seeds: RangeInclusive<u64>) {
     if !is_full() {
         return seeds

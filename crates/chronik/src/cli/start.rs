@@ -13,7 +13,8 @@ use tokio::signal::unix::SignalKind;
 
 use crate::{logging, os};
 
-/// How long the service manager waits for a node that waits for its cluster. The machine's boot waits with it.
+/// The longest time that the service manager is kept waiting while the node waits for its cluster. The wait also delays
+/// the machine's boot.
 const START_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn run(start: Start) -> Outcome {
@@ -41,8 +42,8 @@ pub(super) fn run(start: Start) -> Outcome {
     chronik_io::allocator::configure(memory);
     let runtime = threads_for(memory)
         .enable_all()
-        // How many polls a busy worker makes before it looks for new input and for what other
-        // threads woke. The default of 61 lets one busy producer keep consumers waiting.
+        // The number of polls after which a busy worker checks for I/O events and for tasks that other threads woke.
+        // With the default of 61, one busy producer can keep consumers waiting.
         .event_interval(4)
         .global_queue_interval(4)
         .build()
@@ -60,12 +61,13 @@ pub(super) fn run(start: Start) -> Outcome {
         stops_with_stdin,
     ));
     chronik_io::panic::uninstall();
-    // Whatever still runs holds nothing that must be written: shutdown has done that.
+    // The remaining tasks can be dropped, because the shutdown has written everything that must be durable.
     chronik_io::thread::stop_runtime(runtime);
     outcome
 }
 
-/// Each thread holds a stack and buffers, so a small container on a large host gets fewer threads than there are cores.
+/// Sizes the runtime's thread pools by the available memory. Each thread holds a stack and buffers, so a small
+/// container on a large host gets fewer threads than there are cores.
 fn threads_for(memory: u64) -> tokio::runtime::Builder {
     let mib = usize::try_from(memory >> 20).unwrap_or(usize::MAX);
     let mut builder = tokio::runtime::Builder::new_multi_thread();
@@ -151,8 +153,8 @@ async fn serve(
     outcome.and(stop(node, &levels, terminate, interrupt).await)
 }
 
-/// Ends after a signal if the start waits for the store to complete salvaged logs. Any other start finishes, and the node then
-/// stops cleanly.
+/// Returns after a signal, but only if the start is waiting for the object store to complete salvaged logs. Any other
+/// start runs to its end, and the node then stops cleanly.
 async fn abandoned_start(salvaged_logs: std::path::PathBuf) -> Outcome {
     let (mut terminate, mut interrupt) = (
         signals(SignalKind::terminate())?,
@@ -173,7 +175,8 @@ async fn abandoned_start(salvaged_logs: std::path::PathBuf) -> Outcome {
     }
 }
 
-/// Stops cleanly; a second signal ends at once, which is safe: nothing acknowledged depends on it.
+/// Stops the node cleanly. A second signal exits immediately, which is safe because no acknowledged data depends on a
+/// clean stop.
 async fn stop(
     node: Node,
     levels: &logging::Levels,
@@ -196,11 +199,12 @@ async fn stop(
     }
 }
 
-/// One command for all files, because a start meets them one at a time. `None` unless a node has run on the directory,
-/// since a mistyped path must not change its owner.
+/// Returns advice with one command that fixes the ownership of all files, because each start would fail on only one
+/// file. Returns `None` unless a node has run on the directory, so that a mistyped path does not get a new owner.
 fn ownership_advice(config: &NodeConfig) -> Option<String> {
     let dir = config.data_dir.canonicalize().ok()?;
-    // Kafka has a `meta.properties` too. Only root can tell whose a closed directory is.
+    // Check for `journal`, because a Kafka directory also has `meta.properties`. If the directory is unreadable, only
+    // root can check it, so the command includes the check.
     let guard = match dir.join("journal").symlink_metadata() {
         Ok(_) if dir.join("meta.properties").exists() => String::new(),
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {

@@ -1,6 +1,6 @@
 //! Limits how often one warning or error is logged, and reports how many lines were left out.
 //!
-//! Each place in the code has its own allowance, so a flood of one warning never hides another.
+//! Each call site has its own allowance, so a flood of one warning never hides another.
 
 use std::collections::HashMap;
 use std::fmt::{self, Write as _};
@@ -16,24 +16,24 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata};
 use tracing_subscriber::layer::{Context, Filter};
 
-/// The allowances count from the first line for this long.
+/// The length of a rate-limit window, which begins with its first line.
 const WINDOW: Duration = Duration::from_secs(10);
-/// Lines from one place in a window.
+/// The most lines that one call site may log in a window.
 const LINES_MAX: usize = 30;
-/// Lines with the same message and fields in a window.
+/// The most lines with the same message and fields in a window.
 const IDENTICAL_MAX: usize = 3;
 
-/// The filter.
+/// The tracing filter that applies the rate limit.
 #[derive(Debug, Default)]
 pub(super) struct RateLimit(Arc<Mutex<HashMap<Identifier, Allowance>>>);
 
-/// What one place has logged in its current window.
+/// The lines that one call site has logged in its current window.
 #[derive(Debug)]
 struct Allowance {
     since: Instant,
     /// A hash of each line.
     logged: Vec<u64>,
-    /// Lines that were left out and are not reported yet.
+    /// The number of suppressed lines that have not been reported yet.
     suppressed: u64,
 }
 
@@ -72,7 +72,8 @@ impl<S> Filter<S> for RateLimit {
 
     fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
         let metadata = event.metadata();
-        // The reports are bounded by the number of places, and the audit log has limits per client.
+        // The suppression reports are exempt because there is at most one per call site and window. The audit log is
+        // exempt because it has its own limits per client.
         let is_exempt = [module_path!(), AUDIT_LOGGER].contains(&metadata.target());
         if *metadata.level() > Level::WARN || is_exempt {
             return true;
@@ -95,7 +96,7 @@ impl<S> Filter<S> for RateLimit {
                 report(&places, &place, &name);
             });
             if reporter.is_err() {
-                // The next line tries again.
+                // Reset the count, so that the next suppressed line tries again to spawn the reporter.
                 allowance.suppressed = 0;
             }
         }
@@ -117,7 +118,7 @@ fn report(places: &Mutex<HashMap<Identifier, Allowance>>, place: &Identifier, na
     );
 }
 
-/// The hash of an event's fields, and its name.
+/// The hash of an event's fields, and the event's name.
 #[derive(Default)]
 struct Line {
     hash: DefaultHasher,

@@ -32,7 +32,7 @@ const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
 /// An operation on the cluster, or on the resources of a type that have [`PREFIX`].
 type Right = (ResourceType, AclOperation);
 
-/// Turns the authorizer on. The default lets the administrator create the first ACLs.
+/// Turns the authorizer on. `allow.everyone.if.no.acl.found` lets the administrator create the first ACLs.
 fn with_authorizer(launcher: &mut Launcher) -> &mut Launcher {
     let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     launcher.setting("authorizer.class.name", class);
@@ -138,7 +138,7 @@ fn of_host(host: &str) -> m::delete_acls_request::DeleteAclsFilter {
 struct Admin(Socket);
 
 impl Admin {
-    /// Gives every resource an ACL, so that nobody else has a right by default.
+    /// Connects as the administrator and gives every resource an ACL, so that no other client has a right by default.
     async fn take_over(address: &str) -> Self {
         let mut admin = Self(Socket::connect(ADMIN, address).await.unwrap());
         let all =
@@ -174,7 +174,7 @@ impl Admin {
 const READ: Right = (ResourceType::Topic, AclOperation::Read);
 const WRITE: Right = (ResourceType::Topic, AclOperation::Write);
 
-/// A node with [`TOPIC`], its administrator, and a client without rights.
+/// Starts a node with [`TOPIC`]. Returns the node, its administrator, and a client without rights.
 async fn secured(dir: &std::path::Path) -> (Node, Admin, Socket) {
     let node = Node(
         with_authorizer(&mut Launcher::new(BINARY, dir))
@@ -206,7 +206,7 @@ async fn a_revoked_right_ends_a_parked_fetch_its_session_and_a_producer_on_an_op
         ..Default::default()
     };
     client.send(&incremental(1), 12).await;
-    // A change that keeps the right leaves the fetch parked, and gives it time to arrive.
+    // An ACL change that keeps the right leaves the fetch parked. It also gives the fetch time to reach the node.
     let creations = vec![acl(CLIENT, "other", READ, Permission::Allow)];
     admin.succeed(&m::CreateAclsRequest { creations }, 3).await;
     admin.grant(&[], &[]).await;
@@ -257,7 +257,7 @@ async fn the_audit_log_escapes_names_omits_values_and_counts_a_flood() {
     };
     admin.0.call(&elect, 2).await;
     node.wait_for_line("change=\"unclean leader election on all topics\"");
-    // No other log line lets a client begin a line of its own.
+    // A newline in a client's input must not start a new line in other log messages either.
     let id = "t\nforged";
     let (producer_id, producer_epoch) = every_api::init_transactions(&mut admin, id).await;
     let add = m::AddOffsetsToTxnRequest {
@@ -303,7 +303,7 @@ async fn the_controller_logs_a_forwarded_client_and_a_restarted_node_waits_for_t
     admin
         .grant(&[(ResourceType::Topic, AclOperation::Create), READ], &[])
         .await;
-    // At least two of these are forwarded.
+    // At least two of these three requests are forwarded to the controller.
     let mut peers = Vec::new();
     for id in 1..=3 {
         let mut client = Socket::connect(CLIENT, cluster.addresses.kafka_of(id))

@@ -1,5 +1,5 @@
-//! Addresses other than IPv4: a client that was given one reaches the partition through what the
-//! node advertises.
+//! Tests with IPv6 addresses and host names: a client that bootstraps from one reaches the partition through the node's
+//! advertised address.
 
 use std::io::Write;
 use std::net::TcpListener;
@@ -10,7 +10,7 @@ use chronik_protocol::generated as m;
 
 use crate::node::{Node, data_dir};
 
-/// Runs a command of the binary against a node; its standard output.
+/// Runs a `chronik` command against a node, and returns its standard output.
 fn chronik(bootstrap: &str, args: &[&str], input: &str) -> String {
     let mut child = Command::new(env!("CARGO_BIN_EXE_chronik"))
         .args(args)
@@ -29,7 +29,7 @@ fn chronik(bootstrap: &str, args: &[&str], input: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Host and port that clients are told.
+/// The host and port that the node advertises to clients.
 async fn advertised(bootstrap: &str) -> (String, i32) {
     let connection = Connection::connect(bootstrap).await.unwrap();
     let request = m::MetadataRequest::default();

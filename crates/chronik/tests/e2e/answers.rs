@@ -1,4 +1,4 @@
-//! Answers to requests that contradict or repeat themselves, as Kafka 4.3.1 gives them.
+//! Tests that requests with contradictory or duplicate entries get the same responses as from Kafka 4.3.1.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ fn name(code: i16) -> &'static str {
     ErrorCode::from_code(code).map_or("none", ErrorCode::name)
 }
 
-/// A node with a topic of each name.
+/// Starts a node and creates these topics.
 async fn start(dir: &tempfile::TempDir, topics: &[&str]) -> (Node, Connection) {
     let node = Node::start(dir.path());
     let connection = Connection::connect(&node.kafka).await.unwrap();
@@ -34,7 +34,8 @@ fn asked(id: Uuid, name: Option<&str>) -> m::metadata_request::MetadataRequestTo
     }
 }
 
-/// Code, name and whether the id is the one asked for, sorted: Kafka has no order here.
+/// Sends a Metadata request, and returns each topic's error code, name and id. The result is sorted, because Kafka
+/// guarantees no order.
 async fn metadata(
     connection: &Connection,
     version: i16,
@@ -76,7 +77,7 @@ async fn topics_are_told_by_id_where_one_is_asked_for_by_id() {
             ("UNKNOWN_TOPIC_ID", None, unknown)
         ]
     );
-    // These versions have the fields but not the meaning: none of the request is answered.
+    // These versions have the topic id field but do not support it, so every topic in the request fails.
     let topics = vec![asked(id, None), asked(Uuid::default(), Some("told"))];
     assert_eq!(
         metadata(&connection, 11, topics).await,
@@ -162,7 +163,7 @@ async fn a_topic_to_delete_has_a_name_or_an_id() {
     .assert_eq(&answers.join("\n"));
 }
 
-/// What a topic's alteration is answered.
+/// Alters topic configs, and returns one line with the result for each resource.
 async fn alter(connection: &Connection, changes: &[(&str, &str, Option<&str>)]) -> String {
     use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
     let resources = changes
@@ -270,7 +271,7 @@ async fn records_of_compacted_and_internal_topics_are_not_deleted() {
     assert_eq!(answers, BTreeMap::from(expected));
 }
 
-/// Code, offset and epoch of each answer.
+/// Sends a ListOffsets request, and returns each partition's error code, offset and leader epoch.
 pub(crate) async fn list_offsets(
     connection: &Connection,
     topic: &str,

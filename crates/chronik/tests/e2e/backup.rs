@@ -1,6 +1,6 @@
 //! The backup of one node, and `chronik remote`: what is uploaded, refused and reported.
 //!
-//! The client test `backup.restores` has the main path, with three nodes, real clients and killed leaders.
+//! The client test `backup.restores` covers the main path, with three nodes, real clients and killed leaders.
 
 mod copies;
 mod damage;
@@ -28,7 +28,7 @@ use crate::node::{Node, data_dir};
 use crate::transactions::{Topic, producer};
 use crate::wire;
 
-/// A node that backs up, an empty one to restore into, and their directories.
+/// A node with a backup, an empty node to restore into, and their directories.
 struct Site {
     source: Node,
     target: Node,
@@ -101,7 +101,7 @@ impl Site {
         self.source.run(&format!("produce {topic}"), lines);
     }
 
-    /// Returns the status once the backup has everything.
+    /// Waits until the backup has all records, and returns the output of `remote status`.
     #[track_caller]
     fn backed_up(&self) -> Value {
         let mut status = Value::Null;
@@ -130,7 +130,7 @@ impl Site {
         .wait()
     }
 
-    /// A command that reads only the store.
+    /// Runs a `chronik remote` command that reads only the store.
     fn inspect(&self, words: &str) -> Ended {
         let options = ["--from", self.store.to_str().unwrap(), "--json"];
         Running::start(self.dir.path(), &format!("remote {words}"), &options).wait()
@@ -240,7 +240,7 @@ fn idle_partitions_cause_no_request_also_after_a_restart() {
     let objects = files(&site.store, "/topics/");
     assert_eq!(objects.len(), 2);
     assert_eq!(site.source.terminate(), Some(0));
-    // A sweep lists each partition once per window.
+    // Use an unlimited window, because a sweep would list each partition once per window.
     site.source = start_with_window(&site.dir.path().join("source"), &site.store, -1);
     site.backed_up();
     let requests = || {
@@ -254,7 +254,8 @@ fn idle_partitions_cause_no_request_also_after_a_restart() {
     let (rounds, before) = (files(&site.store, "/nodes/").len(), requests());
     site.backed_up();
     let (requests, indexes) = (requests() - before, files(&site.store, "/nodes/"));
-    // The store's id, its topics twice, the catalogs, the previous index and the new one.
+    // A round makes six requests: one for the store's id, two for its topics, and one each for the catalogs, the
+    // previous index and the new index.
     assert!(
         requests <= 6.0 * (indexes.len() - rounds + 2) as f64,
         "{requests}"
@@ -314,7 +315,7 @@ async fn a_deleted_topic_returns_by_name_or_by_id_once_its_consumers_have_stoppe
         "{refused:?}"
     );
     member.leave(&coordinator).await.unwrap();
-    // The unfinished topic of that name is now in the backup too.
+    // The refused restore left an unfinished topic with the same name, which now gets backed up too.
     site.backed_up();
     let id = site.restore_into(&site.source, "orders").json(0)["topics"][0]["topic_id"].take();
     assert_eq!(read(&site.source, "orders"), "0=a 1=b");
@@ -470,7 +471,7 @@ async fn a_compacted_topic_keeps_its_tombstones_for_the_backup_which_stays_small
         stored("state --dry-run") < 150_000
     });
 
-    // The store is gone while the key is deleted and the log is compacted several times.
+    // The store is unavailable while the key is deleted and the log is compacted several times.
     let aside = site.dir.path().join("aside");
     site.source.pause().unwrap();
     std::fs::rename(&site.store, &aside).unwrap();
@@ -542,7 +543,7 @@ async fn a_restore_finds_the_size_of_requests_that_its_target_accepts() {
     assert_restored_whole(&site, &small).await;
 }
 
-/// `samples/make_backup.sh` made it. Its partition `paged-0` has more chunks than a manifest lists.
+/// The sample was created by `samples/make_backup.sh`. Its partition `paged-0` has more chunks than one manifest lists.
 #[tokio::test]
 async fn a_stored_backup_of_format_1_is_restored() {
     let mut site = Site::new();

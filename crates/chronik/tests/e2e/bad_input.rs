@@ -1,5 +1,5 @@
-//! What no client should send or do: each is answered as Kafka 4.3.1 answers it, or refused with
-//! a line that says why, within bounded memory, and the node goes on serving others.
+//! Tests with invalid input and misbehaving clients. The node must respond as Kafka 4.3.1 does, or refuse and log the
+//! reason. Its memory must stay bounded, and it must keep serving other clients.
 
 mod batches;
 mod frames;
@@ -12,12 +12,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::node::Node;
 
-/// The budget of these tests' nodes, in bytes: small, so that what is not charged shows.
+/// The memory budget of these tests' nodes, in bytes. It is small, so that memory that is not charged to it is
+/// noticeable.
 const BUDGET: usize = 64 << 20;
-/// What a node takes besides its budget and its executable, in MiB.
+/// The memory that a node uses in addition to its budget and its executable, in MiB.
 const REST_MIB: usize = 16;
 
-/// A node with a small budget, and settings of a test's own as lines of its file.
+/// Starts a node with a small budget. `settings` are additional lines for its configuration file.
 fn start(dir: &tempfile::TempDir, settings: &str) -> Node {
     start_with_budget(dir, BUDGET, settings)
 }
@@ -30,7 +31,7 @@ fn start_with_budget(dir: &tempfile::TempDir, budget: usize, settings: &str) -> 
     Node::start_with(&data, &["--config", file.to_str().unwrap()])
 }
 
-/// Memory never went above what the node takes itself and its budget.
+/// Asserts that the node's peak memory stayed below its budget plus its fixed overhead.
 fn assert_bounded(node: &Node, budget: usize) {
     let kib = node.peak_memory_kib();
     let max = (REST_MIB << 10) + (budget >> 10);

@@ -17,13 +17,13 @@ use crate::node::{BINARY, Node, data_dir, ended};
 pub(crate) const FIRST: PartitionId = PartitionId::new(0);
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A command of `chronik` that runs in a directory, and is killed if the test fails.
+/// A running `chronik` command with its working directory. The process is killed if the test fails.
 pub(crate) struct Running<'a> {
     child: Child,
     dir: &'a Path,
 }
 
-/// How a command ended.
+/// The exit code and output of a finished command.
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) code: Option<i32>,
@@ -32,7 +32,7 @@ pub(crate) struct Ended {
 }
 
 impl<'a> Running<'a> {
-    /// `words` are split at spaces; `last` are passed as they are.
+    /// Starts a command. `words` is split at whitespace, and the arguments in `last` are appended unchanged.
     pub(crate) fn start(dir: &'a Path, words: &str, last: &[&str]) -> Self {
         let file = |name| std::fs::File::create(dir.join(name)).unwrap();
         let child = Command::new(BINARY)
@@ -94,7 +94,8 @@ pub(crate) async fn temporary_topics(client: &Client) -> Vec<String> {
     names.filter(|name| name.starts_with("chronik-")).collect()
 }
 
-/// Waits until the first partition of a run's topic reaches an offset; returns the topic and its end.
+/// Waits until the first partition of a run's topic reaches an offset. Returns the topic and that partition's end
+/// offset.
 pub(crate) async fn wait_for_offset(client: &Client, offset: i64) -> (String, i64) {
     let poll = async {
         loop {
@@ -206,7 +207,7 @@ async fn the_read_back_counts_lost_duplicated_and_corrupt_records_and_fails() {
     let (data, dir) = (data_dir(), data_dir());
     let node = Node::start(data.path());
     let client = connect(&node).await;
-    // The run waits for its command, and the command for this test.
+    // The benchmark waits for its `--command`, which waits until this test creates the file `done`.
     let words = "bench failover --duration 100ms --warmup 0 --rate 100 --partitions 1 --batch-size 1 --json";
     let command = "echo $BENCH_TOPIC $BENCH_LEADER_ADDRESS; while [ -e stdout ] && [ ! -e done ]; do sleep 0.02; done";
     let running = Running::start(

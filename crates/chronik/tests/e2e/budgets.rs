@@ -1,4 +1,4 @@
-//! Budgets that run out: what the node frees, and what the operator sees.
+//! Tests with exhausted budgets: what the node frees, and what the operator sees.
 
 use chronik_client::Connection;
 use chronik_protocol::generated as m;
@@ -9,12 +9,12 @@ use crate::faketime::Faketime;
 use crate::node::{BINARY, Node, data_dir};
 use crate::wire::READ_MAX;
 
-/// A few hundred such ids fill the budget.
+/// A transactional id so long that a few hundred of them fill the budget.
 fn long_id(number: usize) -> String {
     format!("{number:030000}")
 }
 
-/// Waits until the node coordinates transactional ids, and has loaded them.
+/// Connects, and waits until the node's transaction coordinator has loaded its partitions.
 async fn connect(node: &Node) -> Connection {
     let connection = Connection::connect(&node.kafka).await.unwrap();
     let find = m::FindCoordinatorRequest {

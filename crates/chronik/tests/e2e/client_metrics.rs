@@ -13,7 +13,7 @@ use crate::node::{Node, data_dir};
 /// `MetricsData` with one gauge, named `up`, whose value is 7.
 const PAYLOAD: &[u8] = b"\x0a\x15\x12\x13\x12\x11\x0a\x02up\x2a\x0b\x0a\x09\x31\x07\0\0\0\0\0\0\0";
 
-/// The interval is so long that no request of the test is sent after it.
+/// Sets the subscription `all`. Its push interval is so long that it never elapses during a test.
 pub(crate) async fn set_subscription(connection: &Connection, metrics: &str) {
     let configs = [("metrics", metrics), ("interval.ms", "3600000")];
     let configs = configs.map(|(name, value)| AlterableConfig {
@@ -33,7 +33,7 @@ pub(crate) async fn set_subscription(connection: &Connection, metrics: &str) {
     assert_eq!(response.responses[0].error_code, 0);
 }
 
-/// How many of the two APIs the node advertises.
+/// How many of the two telemetry APIs the node advertises.
 async fn advertised(connection: &Connection) -> usize {
     let request = m::ApiVersionsRequest::default();
     let apis = connection.call(&request, 0).await.unwrap().api_keys;

@@ -1,7 +1,7 @@
-//! Three `chronik start` processes, configured as an operator would: what clients see through each
-//! of them, and while they are killed.
+//! Tests with three `chronik start` processes, configured as an operator would configure them. They check what clients
+//! see through each node, also while nodes are killed.
 //!
-//! A connection here goes to one node and stays there; a client goes where the cluster sends it.
+//! In these tests, a `Connection` talks to one fixed node, and a `Client` follows the cluster's metadata.
 
 mod absences;
 mod address;
@@ -44,7 +44,7 @@ use chronik_testkit::{Addresses, Launcher, Network};
 
 use crate::node::{BINARY, Node, data_dir};
 
-/// What all three have in common, as an operator would write it.
+/// The settings that all three nodes share, as an operator would write them.
 fn settings(voters: &[String], secret: &str) -> String {
     let voters: Vec<_> = voters.iter().map(|voter| format!("{voter:?}")).collect();
     format!(
@@ -53,13 +53,13 @@ fn settings(voters: &[String], secret: &str) -> String {
     )
 }
 
-/// The test kit's cluster, with one configuration file and with errors as panics.
+/// Wraps the test kit's cluster. All nodes share one configuration file, and errors become panics.
 struct Cluster {
     nodes: chronik_testkit::Cluster,
     dir: tempfile::TempDir,
 }
 
-/// Gives `kafka` and `internal`, the listeners of the nodes.
+/// Gives access to the nodes' listeners, `kafka` and `internal`.
 impl Deref for Cluster {
     type Target = Addresses;
 
@@ -69,19 +69,19 @@ impl Deref for Cluster {
 }
 
 impl Cluster {
-    /// Three nodes that serve.
+    /// Starts three nodes and waits until they are ready.
     fn start() -> Self {
         Self::start_with("")
     }
 
-    /// The same, with further settings.
+    /// Like [`Self::start`], with additional settings.
     fn start_with(more: &str) -> Self {
         let mut cluster = Self::with(more);
         cluster.start_all();
         cluster
     }
 
-    /// Three nodes that are still to be started.
+    /// Creates a cluster of three nodes without starting them.
     fn new() -> Self {
         Self::with("")
     }
@@ -90,7 +90,7 @@ impl Cluster {
         Self::at(Addresses::loopback(1).unwrap(), more)
     }
 
-    /// Three nodes that are still to be started, each in a network of its own.
+    /// Creates a cluster of three nodes, each in its own network namespace, without starting them.
     fn linked(network: Network, more: &str) -> Self {
         Self::at(Addresses::in_network(network), more)
     }
@@ -118,7 +118,7 @@ impl Cluster {
         self.nodes.spawn(id).unwrap();
     }
 
-    /// A process that says that it is this node.
+    /// Starts an additional process with this node's id.
     fn process(&self, id: usize, address: &str, data: &Path, more: &[&str]) -> Node {
         let mut launcher = self.nodes.launcher(id).clone();
         launcher.listen(address).data_dir(data).args(more);
@@ -135,7 +135,7 @@ impl Cluster {
         self.take(id).kill();
     }
 
-    /// Removes a running node from the cluster.
+    /// Takes a running node's process out of the test's cluster, and returns it.
     fn take(&mut self, id: usize) -> Node {
         Node(self.nodes.take(id).unwrap())
     }
@@ -144,7 +144,7 @@ impl Cluster {
         Node(self.nodes.node(id).unwrap())
     }
 
-    /// Waits until a node that was launched serves.
+    /// Waits until a launched node is ready.
     #[track_caller]
     fn until_ready(&mut self, id: usize) {
         self.nodes.node_mut(id).unwrap().wait_ready().unwrap();
@@ -154,7 +154,7 @@ impl Cluster {
         self.dir.path().join(format!("node-{id}"))
     }
 
-    /// Where clients reach a node, running or not.
+    /// A node's address for clients, whether or not the node is running.
     fn address(&self, id: usize) -> String {
         self.kafka_of(id).to_owned()
     }
@@ -168,7 +168,7 @@ impl Cluster {
         [id % 3 + 1, (id + 1) % 3 + 1]
     }
 
-    /// Who leads the metadata log as this node knows, once somebody does.
+    /// Waits until this node knows a leader of the metadata log, and returns that leader.
     async fn controller(&self, asked: usize) -> usize {
         let connection = self.connect(asked).await;
         let log = m::describe_quorum_request::TopicData {
@@ -193,17 +193,17 @@ impl Cluster {
         in_time("a controller", led).await
     }
 
-    /// To this node and no other.
+    /// Opens a connection to this node only.
     async fn connect(&self, id: usize) -> Connection {
         Connection::connect(&self.address(id)).await.unwrap()
     }
 
-    /// First to this node, then wherever the cluster says.
+    /// Creates a client that bootstraps from this node.
     async fn client(&self, id: usize) -> Client {
         Client::connect(&[self.address(id)]).await.unwrap()
     }
 
-    /// What the node tells of the cluster and these topics.
+    /// Fetches this node's view of the cluster and of these topics.
     async fn told(&self, id: usize, topics: &[&str]) -> Told {
         Told::new(self.metadata(id, topics).await)
     }
@@ -220,7 +220,7 @@ impl Cluster {
         self.connect(id).await.call(&request, 12).await.unwrap()
     }
 
-    /// Waits until each of these nodes tells what `is_so` accepts, and all the same.
+    /// Waits until all these nodes return the same metadata and it meets the condition. Returns that metadata.
     async fn until_all_tell(
         &self,
         nodes: &[usize],
@@ -246,13 +246,13 @@ impl Cluster {
     }
 }
 
-/// The nodes that listen there, as they are listed.
+/// The entries of `chronik.voters` for nodes with these internal listeners.
 fn voters(internal: &[String]) -> Vec<String> {
     let listed = internal.iter().zip(1..);
     listed.map(|(at, id)| format!("{id}@{at}")).collect()
 }
 
-/// Nobody else may read it, or nodes complain.
+/// Writes a secret file that only its owner can read, because nodes complain otherwise.
 fn write_secret(path: &Path, secret: &str) {
     std::fs::write(path, secret).unwrap();
     std::fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
@@ -266,10 +266,10 @@ fn topic(name: &str, partitions: i32) -> NewTopic {
     }
 }
 
-/// For whatever a busy machine takes.
+/// The timeout for waits, long enough for a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Between two looks at something that changes by itself.
+/// Sleeps for one polling interval.
 async fn pause() {
     tokio::time::sleep(Duration::from_millis(10)).await;
 }
@@ -279,12 +279,12 @@ async fn in_time<T>(what: &str, wait: impl Future<Output = T>) -> T {
     waited.unwrap_or_else(|_| panic!("not in time: {what}"))
 }
 
-/// A node's answer, in an order of its own.
+/// A node's Metadata response, sorted so that responses can be compared.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Told {
     cluster_id: Option<String>,
     brokers: BTreeMap<i32, String>,
-    /// By topic and partition.
+    /// The partitions, keyed by topic name and partition index.
     partitions: BTreeMap<(String, i32), Partition>,
 }
 
@@ -323,7 +323,7 @@ impl Told {
         }
     }
 
-    /// Whether there are partitions, each led, and with so many replicas in sync.
+    /// Whether there is at least one partition, and each has a leader and an ISR of this size.
     fn in_sync(&self, replicas: usize) -> bool {
         let is_so = |p: &Partition| p.leader >= 0 && p.isr.len() == replicas;
         !self.partitions.is_empty() && self.partitions.values().all(is_so)

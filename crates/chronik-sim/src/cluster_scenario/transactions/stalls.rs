@@ -1,5 +1,5 @@
-//! Single connections that stall while the others of the same link go on, so that requests overtake
-//! each other. All links are held, and each step delivers the messages of the connections that run.
+//! Stalls single connections while the other connections of the same link continue, so that requests overtake each
+//! other. All links are held, and each step delivers only the messages of the connections that are not stalled.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,11 +14,11 @@ use crate::world::{Link, World};
 /// Which connections stall.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Target {
-    /// In each period, another one of this many, in one direction.
+    /// On average one connection in this many stalls, in one direction. The choice changes with each period.
     OneIn(u64),
-    /// The coordinators' responses to partition leaders arrive only once in a period.
+    /// The coordinators' responses to partition leaders are delivered only once per period.
     Verification,
-    /// The coordinators' records reach their followers only once in a period.
+    /// The coordinators' records are delivered to their followers only once per period.
     Replication,
 }
 
@@ -53,7 +53,7 @@ impl Stalls {
         }
     }
 
-    /// Called before each step.
+    /// Delivers the messages of the connections that are not stalled. Called before each step.
     pub(super) fn deliver(&mut self, world: &World<'_>) {
         let now_ms = world.sim.elapsed().as_millis() as u64;
         world.sim.links(|links| {

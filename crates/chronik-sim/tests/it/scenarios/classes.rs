@@ -1,4 +1,4 @@
-//! A topic gets another durability class, which each node carries out at its own time.
+//! Tests that change a topic's durability. Each node applies the change at a different time.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::{connect, make, on_three, write};
 
 const TOPIC: &str = "changing";
-/// After this long all nodes have heard of a change.
+/// The time after which all nodes have received a change.
 const EVERYWHERE: Duration = Duration::from_millis(500);
 
 async fn set_class(client: &Client, class: &str) {
@@ -19,7 +19,7 @@ async fn set_class(client: &Client, class: &str) {
 
 #[test]
 fn idle_partitions_stay_in_sync_through_a_change_of_class() {
-    // Seeds in which a follower may lag for 1.5 s.
+    // In these seeds, `replica.lag.time.max.ms` is 1.5 s.
     on_three(2..=4, |nodes| {
         nodes.start_all()?;
         for class in ["quorum-memory", "quorum-fsync"] {

@@ -1,4 +1,4 @@
-//! What clients write, commit and find again, whichever node they ask and whichever is gone.
+//! Tests that clients can write, commit and read back through any node, whichever node is down.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,7 +44,7 @@ fn s06_many_clients_ask_all_nodes_for_a_missing_topic_and_write_to_the_same_one(
     });
 }
 
-/// Asks one node for the topic, which can be used from the first answer on, and writes to it.
+/// Requests the topic from one node, checks that it is usable from the first response on, and writes to it.
 async fn write_first(address: String, number: usize) -> Option<TopicId> {
     let client = connect(&[address]).await;
     let made = client.topic("made", IfMissing::Create).await.unwrap();
@@ -55,7 +55,7 @@ async fn write_first(address: String, number: usize) -> Option<TopicId> {
     made.id
 }
 
-/// What groups have committed, by their number.
+/// The offsets that the group with this number commits.
 fn committed(group: i64) -> GroupOffsets {
     let at = ("kept".to_owned(), PartitionId::new(1));
     GroupOffsets::from([(at, Offset::new(10 + group))])
@@ -64,7 +64,7 @@ fn committed(group: i64) -> GroupOffsets {
 const GROUPS: i64 = 4;
 const RETENTION: (&str, &str) = ("retention.ms", "86400001");
 
-/// Sets everything through one node.
+/// Sets a topic config, commits offsets and gets a producer id, all through one node.
 async fn keep(address: String) -> ProducerId {
     let client = connect(&[address]).await;
     make(&client, "kept", 3).await;
@@ -79,7 +79,7 @@ async fn keep(address: String) -> ProducerId {
     client.init_producer_id().await.unwrap().id
 }
 
-/// Finds everything again through another one.
+/// Checks the topic config and the offsets through another node, and gets a new producer id.
 async fn find(address: String) -> ProducerId {
     let client = connect(&[address]).await;
     let configs = client.describe_topic_configs("kept").await.unwrap();
@@ -111,7 +111,7 @@ fn s09_configurations_offsets_and_producer_ids_are_found_after_the_node_that_was
     });
 }
 
-/// Whether every partition has a leader, and none this one.
+/// Whether every partition has a leader other than `gone`.
 fn are_led_without(image: &MetadataImage, gone: NodeId) -> bool {
     let partitions = image.topics().flat_map(|topic| topic.partitions());
     let mut leaders = partitions.map(|(_, state)| state.leader);
@@ -128,7 +128,7 @@ fn s10_every_node_is_killed_in_turn_and_clients_go_on_without_it() {
             nodes.until_written(20)?;
             nodes.kill(node);
             nodes.until_all_show("nobody takes over", |image| are_led_without(image, node))?;
-            // More than what was on its way.
+            // Wait for more records than can have been in flight at the kill.
             nodes.until_written(50)?;
             nodes.start(node);
             nodes.until_whole()?;
@@ -145,7 +145,7 @@ fn s11_members_that_ask_different_nodes_are_one_group_and_outlive_its_coordinato
         nodes.make_topic()?;
         nodes.start_members();
         nodes.until_groups_are_stable()?;
-        // They commit meanwhile.
+        // The members commit offsets meanwhile.
         nodes.run_for(Duration::from_secs(1))?;
         let image = nodes.until_whole()?;
         let offsets = image.topic(OFFSETS_TOPIC).unwrap();
@@ -161,11 +161,11 @@ fn s11_members_that_ask_different_nodes_are_one_group_and_outlive_its_coordinato
     });
 }
 
-/// A request that a node serves: its key, and its first and last version.
+/// An API that a node supports: its key, and its minimum and maximum version.
 type Api = (i16, i16, i16);
 
-/// What a node says to a client of any age: what it serves; how many nodes there are, and which of them
-/// leads the topic.
+/// Sends every version of ApiVersions and Metadata to a node, and asserts that the responses agree. Returns the
+/// supported APIs, the number of brokers and the topic's leader.
 async fn introduce(address: String) -> (Vec<Api>, (usize, i32)) {
     let connection = Connection::connect(&address).await.unwrap();
     let (mut served, mut led) = (BTreeSet::new(), BTreeSet::new());
@@ -197,7 +197,7 @@ async fn introduce(address: String) -> (Vec<Api>, (usize, i32)) {
     (served.pop_first().unwrap(), led.pop_first().unwrap())
 }
 
-/// Writes a record in each version of Produce that names topics.
+/// Writes a record with each version of Produce that identifies topics by name.
 async fn write_in_each_version(address: String) {
     let connection = Connection::connect(&address).await.unwrap();
     for version in 3_i16..=12 {

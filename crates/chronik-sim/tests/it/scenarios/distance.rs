@@ -1,4 +1,4 @@
-//! Voters that are far from each other.
+//! Tests with long round-trip times between the voters.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ fn a_controller_that_is_too_far_from_both_others_makes_way_for_one_of_them() {
 
 #[test]
 fn voters_on_three_continents_form_a_cluster_and_replace_a_controller_if_they_are_told_how_far() {
-    // Seeds with the usual session.
+    // These seeds have the default session timeout.
     for seed in crate::seeds(1, [4, 8, 12]) {
         let report = run(seed, 3, Level::INFO, |nodes| {
             nodes.set("chronik.quorum.round.trip.max.ms", "250");
@@ -54,7 +54,7 @@ fn voters_on_three_continents_form_a_cluster_and_replace_a_controller_if_they_ar
     }
 }
 
-/// The round trip is longer than the shared read barrier waits.
+/// The round trip is longer than the timeout of the shared read barrier.
 #[test]
 fn a_group_coordinator_far_from_the_controller_returns_stable_offsets() {
     const ROUND_TRIP: Duration = Duration::from_millis(600);
@@ -95,7 +95,7 @@ fn a_group_coordinator_far_from_the_controller_returns_stable_offsets() {
     });
 }
 
-/// Its heartbeats are what finds out a voter that comes back with an old copy of its disk.
+/// The controller's heartbeats must continue, because they detect a voter that returns with an old copy of its disk.
 #[test]
 fn a_controller_whose_voters_are_down_does_not_fall_silent() {
     let report = run(1, 3, Level::INFO, |nodes| {

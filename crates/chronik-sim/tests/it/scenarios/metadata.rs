@@ -1,4 +1,4 @@
-//! Metadata: how brokers, topics and leaders come into it, and that every node tells the same.
+//! Tests how brokers, topics and leaders enter the metadata, and that every node returns the same metadata.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -89,7 +89,7 @@ fn s03_every_node_tells_the_same_and_who_is_behind_and_claims_no_change_without_
         let behind: Vec<_> = behind.map(|replica| replica.node).collect();
         assert_eq!(behind, [gone], "{quorum:?}");
 
-        // What was committed is still told.
+        // The last node must still return the committed metadata after the quorum is lost.
         nodes.until_all_show("two nodes do not show the same", |image| {
             image.topic("fourth").is_some()
         })?;
@@ -102,7 +102,7 @@ fn s03_every_node_tells_the_same_and_who_is_behind_and_claims_no_change_without_
     });
 }
 
-/// Which topics a node tells, and its answer when it is to make another one.
+/// Returns the topics that a node lists, and its error code for a request to create another topic.
 async fn alone(address: String) -> (Vec<String>, ErrorCode) {
     let told = tell(address.clone()).await.unwrap();
     let connection = Connection::connect(&address).await.unwrap();
@@ -121,7 +121,7 @@ async fn alone(address: String) -> (Vec<String>, ErrorCode) {
     (told.topics.into_keys().collect(), code.unwrap())
 }
 
-/// Each partition's topic and where it is stored. Who leads may be another after a restart.
+/// The topic id and replicas of each partition. Leaders are left out, because they may change with a restart.
 fn placed(image: &MetadataImage) -> Vec<(TopicId, Vec<NodeId>)> {
     let of_topic = |topic: &TopicImage| {
         let partitions = topic.partitions();
@@ -131,12 +131,12 @@ fn placed(image: &MetadataImage) -> Vec<(TopicId, Vec<NodeId>)> {
     image.topics().flat_map(of_topic).collect()
 }
 
-/// Stands in the log where the topic is made.
+/// Marks the point in the event log at which the topic has been created.
 const MADE: &str = "the topic is made, and all nodes show it";
 
 #[test]
 fn s04_each_step_of_an_entry_is_traced_on_all_nodes_and_a_restart_gives_the_same_topics() {
-    // The first of these keeps its whole metadata log, the others trim it after every 2 KiB.
+    // The first seed keeps its whole metadata log. The other seeds trim it after every 2 KiB.
     for seed in crate::seeds(2, 1..=3) {
         let report = run(seed, 3, Level::TRACE, |nodes| {
             nodes.start_all()?;
@@ -145,7 +145,7 @@ fn s04_each_step_of_an_entry_is_traced_on_all_nodes_and_a_restart_gives_the_same
             nodes.ask("the topic is not made", made)?;
             let before = nodes.until_whole()?;
             nodes.note(MADE);
-            // Followers may apply what they have yet to sync.
+            // Wait for the syncs, because followers may apply an entry before they have synced it.
             nodes.run_for(Duration::from_millis(500))?;
             for node in ALL {
                 nodes.kill(node);
@@ -161,7 +161,8 @@ fn s04_each_step_of_an_entry_is_traced_on_all_nodes_and_a_restart_gives_the_same
     }
 }
 
-/// Looks for every step of the last entry that was answered in the first part of a log.
+/// Finds the last entry in `before` for which the controller responded, and asserts that every node traced each of its
+/// steps.
 fn assert_steps(before: &str, after: &str) {
     let is_answer = |line: &&str| line.contains("step=\"answer\"");
     let answered = before.lines().rfind(is_answer).unwrap();
@@ -174,9 +175,9 @@ fn assert_steps(before: &str, after: &str) {
             let is_traced = line.contains(&traced) && host(line) == node;
             is_traced
                 && match step {
-                    // It has no index yet.
+                    // A proposed entry has no index yet.
                     "propose" => true,
-                    // Several are persisted at once, which is told of the last one.
+                    // Several entries are persisted at once, and only the last index is traced.
                     "persist" => index_of(line) >= index,
                     _ => index_of(line) == index,
                 }
@@ -206,10 +207,10 @@ fn s04_a_step_that_stalls_is_an_error_with_its_name_and_the_cluster_goes_on_afte
                 name: "late".to_owned(),
                 ..NewTopic::default()
             };
-            // What its client is told is another matter.
+            // The client's result does not matter here.
             let _ = connect(&addresses).await.create_topic(&topic).await;
         });
-        // A proposal has half a minute.
+        // A proposal times out after 30 s.
         nodes.with_fault("metadata", Fault::HungSync, Duration::from_secs(35))?;
         nodes.until_whole()?;
         Ok(())
@@ -219,7 +220,7 @@ fn s04_a_step_that_stalls_is_an_error_with_its_name_and_the_cluster_goes_on_afte
     assert_eq!(field(stalled.unwrap(), "step"), Some("\"persist\""));
 }
 
-/// The only partition of a topic, as soon as all running nodes show it as it should be.
+/// Waits until the topic's only partition meets the condition on all running nodes, and returns its state.
 fn led(
     nodes: &mut Nodes<'_, '_>,
     otherwise: &str,
@@ -232,7 +233,7 @@ fn led(
     Ok(state(&image).unwrap())
 }
 
-/// Nothing moves any more: the replica leads that is to.
+/// Whether the ISR is full and the preferred replica leads, so that nothing will change any more.
 fn is_settled(state: &PartitionRegistration) -> bool {
     state.isr.len() == 3 && state.leader == state.replicas.first().copied()
 }
@@ -257,7 +258,7 @@ fn s08_replicas_leader_and_isr_are_the_same_everywhere_and_fenced_by_epoch() {
         let again = led(nodes, "it does not lead again", is_settled)?;
         assert_eq!(again.replicas, before.replicas);
         assert!(again.leader_epoch > after.leader_epoch, "{again:?}");
-        // Who still goes by an old epoch is told so by each replica, and who is ahead as well.
+        // Every replica rejects a fetch whose leader epoch is older or newer than the current epoch.
         let (old, now) = (after.leader_epoch, again.leader_epoch);
         for node in ALL {
             let address = nodes.address(node);

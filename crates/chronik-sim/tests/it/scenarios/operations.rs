@@ -45,7 +45,7 @@ fn accept(nodes: &mut Nodes<'_, '_>, operation: Operation) -> Result<(), Stuck> 
     Ok(())
 }
 
-/// Waits for all operations and for more writes. Returns the number of brokers and of voters.
+/// Waits for all operations to complete and for further writes. Returns the number of brokers and the number of voters.
 fn complete(nodes: &mut Nodes<'_, '_>) -> Result<(usize, usize), Stuck> {
     let image = nodes.until_operations_complete()?;
     nodes.until_written(10)?;
@@ -98,7 +98,7 @@ fn s07_nodes_are_added_drained_removed_and_replaced_through_a_controller_failove
         let too_few = Response::Refused(ErrorCode::InvalidReplicationFactor);
         assert_eq!(nodes.operate(Operation::RemoveNode(FOURTH))?, too_few);
 
-        // An empty directory takes over its id.
+        // A node with an empty directory takes over the removed node's id.
         nodes.join(first, Entry::Listed);
         assert_eq!(complete(nodes)?, (4, 4));
         accept(nodes, Operation::RemoveVoter(FOURTH))?;
@@ -138,7 +138,7 @@ fn s15_one_node_grows_to_three_and_five_and_shrinks_back_without_a_failed_delive
         let image = nodes.until_whole()?;
         assert_eq!(replica_counts(&image), [1, 2, 2, 2, 2]);
 
-        // One node is dead when it is removed; each of the others is the controller.
+        // The first node to be removed is dead. Each further node is the controller when it is removed.
         nodes.retire(ALL[1]);
         accept(nodes, Operation::RemoveNode(ALL[1]))?;
         assert_eq!(complete(nodes)?, (4, 4));
@@ -158,7 +158,7 @@ fn s15_one_node_grows_to_three_and_five_and_shrinks_back_without_a_failed_delive
     assert_eq!(failed.count(), 0);
 }
 
-/// The error code of a rebalance's dry run, for which this node needs a report from every other.
+/// Returns the error code of a rebalance dry run, for which the node needs a report from every other node.
 async fn plan_rebalance(address: String) -> i16 {
     let request = OperateClusterRequest {
         operation: 10,
@@ -174,7 +174,7 @@ async fn plan_rebalance(address: String) -> i16 {
 fn a_control_connection_that_lost_a_request_is_replaced_within_seconds() {
     on_three(2..=2, |nodes| {
         nodes.start_all()?;
-        // No heartbeat goes between these two, so no heartbeat notices the loss.
+        // Neither of these two nodes is the controller, so they exchange no heartbeats that would detect the loss.
         let controller = nodes.controller()?;
         let mut others = ALL.into_iter().filter(|node| *node != controller);
         let between = [others.next().unwrap(), others.next().unwrap()];

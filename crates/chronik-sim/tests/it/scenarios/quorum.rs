@@ -1,4 +1,4 @@
-//! A silent node, and a lost majority.
+//! Tests with a frozen node, and with a lost majority.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -26,7 +26,7 @@ fn write_to(nodes: &mut Nodes<'_, '_>, value: &'static str) -> Result<(), Stuck>
 
 #[test]
 fn a_frozen_node_is_fenced_within_two_seconds_and_not_within_one() {
-    // Seeds with the default session.
+    // These seeds have the default session timeout.
     for (seed, is_controller) in [(2, true), (3, false), (6, false), (7, true)] {
         for (millis, is_fenced) in [(1000, false), (2000, true)] {
             let report = run(seed, 3, Level::INFO, |nodes| {
@@ -70,13 +70,14 @@ fn stop_during_describe_quorum(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuck> {
             counter.update(|count| count + 1);
         }
     });
-    // Each request times out after two seconds, so the third is waiting at the stop.
+    // Each request times out after two seconds, so the third request is pending when the node stops.
     nodes.run_for(Duration::from_secs(5))?;
     assert_eq!(responses.get(), 2);
     nodes.stop(last)
 }
 
-/// A request that polled the stopped Raft node without a pause would stop the simulated clock, so the deadline is real.
+/// The deadline uses real time, because a request that polled the stopped Raft node in a busy loop would stop the
+/// simulated clock.
 #[test]
 fn a_node_stops_while_a_describe_quorum_request_waits_for_a_leader() {
     let (is_running, ended) = mpsc::sync_channel::<()>(0);
@@ -91,7 +92,7 @@ fn a_node_stops_while_a_describe_quorum_request_waits_for_a_leader() {
 
 #[test]
 fn a_lost_majority_is_recovered_and_the_old_voters_are_refused() {
-    // Seeds with `min.insync.replicas=1`.
+    // These seeds have `min.insync.replicas=1`.
     for seed in crate::seeds(2, [3, 6, 9, 12, 15, 18]) {
         let report = run(seed, 3, Level::INFO, |nodes| {
             nodes.start_all()?;

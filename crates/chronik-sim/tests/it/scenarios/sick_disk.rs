@@ -18,7 +18,7 @@ fn slow(millis: u64) -> Fault {
     Fault::SlowSync { min, max: min }
 }
 
-/// Returns the controller.
+/// Starts the cluster and its clients, and returns the controller.
 fn start_under_load(nodes: &mut Nodes<'_, '_>) -> Result<NodeId, Stuck> {
     nodes.start_all()?;
     nodes.make_topic()?;

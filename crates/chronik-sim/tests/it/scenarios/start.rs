@@ -1,4 +1,4 @@
-//! How nodes come to serve: in any order, alone, and with what they log on their way.
+//! Tests how nodes start: in any order, as a single node, and which events they log meanwhile.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use tracing::Level;
 
 use super::{ALL, all_tell, are_in_sync, connect, field, in_any_order, make, on_three, run, write};
 
-/// What is promised from the start of the node on that makes it possible.
+/// The time limit for the first write, from the start of the last node that the write needs.
 const FIRST_RECORD_MAX: Duration = Duration::from_secs(2);
-/// The same of a node of its own.
+/// The time limit for the first write on a single node.
 const ALONE_MAX: Duration = Duration::from_secs(1);
 
-/// How long a client takes, from now on, to make a topic and write to all of its replicas in sync.
+/// Measures how long a client needs to create a topic and get a write acknowledged by the whole ISR.
 fn first_record(nodes: &mut Nodes<'_, '_>, topic: &'static str) -> Result<Duration, Stuck> {
     let (begun, addresses) = (nodes.elapsed(), nodes.addresses());
     let written = async move {
@@ -26,7 +26,7 @@ fn first_record(nodes: &mut Nodes<'_, '_>, topic: &'static str) -> Result<Durati
     Ok(nodes.elapsed() - begun)
 }
 
-/// Starts them one after the other, with up to three seconds before each.
+/// Starts the nodes one after the other, waiting up to three seconds before each.
 fn start_apart(nodes: &mut Nodes<'_, '_>, order: &[NodeId]) -> Result<(), Stuck> {
     for node in order {
         let wait = Duration::from_millis(nodes.draw(3_000));

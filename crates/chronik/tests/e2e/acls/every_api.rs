@@ -1,4 +1,4 @@
-//! Sends every API without rights, with each single right, and with all rights but one that is denied.
+//! Calls every API without rights, with each single right, and with all rights except one that is denied.
 //!
 //! `CHRONIK_TEST_KAFKA=127.0.0.1:PORT` checks the table against a fresh Apache Kafka instead. Start it
 //! with the settings of `with_authorizer`.
@@ -113,7 +113,7 @@ async fn every_api_needs_exactly_the_rights_that_it_needs_in_kafka() {
             .await;
         admin.grant(&grants.allowed, grants.denied.as_slice()).await;
         if node.is_none() {
-            // Kafka's broker applies a change after its controller has responded.
+            // Wait for a marker topic, because Kafka's broker applies a change only after its controller has responded.
             let marker = format!("marker-{}", fixture.round);
             admin.create_topic(&marker).await;
             let describe = rows::describe_topic(&marker);

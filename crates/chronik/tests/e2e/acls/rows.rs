@@ -1,6 +1,7 @@
-//! The table of rights: for each API, requests and the checks that they must pass, in order.
+//! The table of required rights: for each API, sample requests and the authorization checks that they must pass, in
+//! order.
 //!
-//! No request changes what a later one sees, except that [`DOOMED`] is deleted.
+//! No request affects a later request, except that [`DOOMED`] is deleted.
 
 use chronik_protocol::ApiKey;
 use chronik_server::acl::AclOperation::*;
@@ -20,7 +21,7 @@ const TIMEOUT_MS: i32 = 30_000;
 pub(super) struct Fixture {
     /// The id of [`TOPIC`].
     pub(super) topic_id: Uuid,
-    /// Makes names unique.
+    /// A counter that makes names unique.
     pub(super) round: usize,
 }
 
@@ -33,7 +34,7 @@ pub(super) enum Outcome {
     Hidden,
 }
 
-/// One of these rights is needed; otherwise this is the outcome.
+/// An authorization check: the rights of which the client needs at least one, and the outcome if it has none.
 type Check = (Vec<Right>, Outcome);
 
 pub(super) struct Row {
@@ -83,7 +84,7 @@ impl Table {
     }
 }
 
-/// Any of the rights; a denial has the code of the last one's resource type.
+/// A check that any of the rights passes. A denial has the error code for the last right's resource type.
 fn any(rights: &[Right]) -> Check {
     let (kind, _) = rights.last().unwrap();
     (rights.to_vec(), Outcome::Denied(kind.denial_code()))
@@ -198,7 +199,7 @@ fn records(t: &mut Table, fixture: &Fixture) {
     );
 }
 
-/// The timeout and the producer id are invalid, so no transaction starts.
+/// Adds the rows of the transaction coordinator. The timeout and the producer id are invalid, so no transaction starts.
 fn transaction_coordinator(t: &mut Table) {
     let id = || Str::from(TRANSACTIONAL_ID);
     let right = |operation| (ResourceType::TransactionalId, operation);
@@ -562,7 +563,7 @@ fn cluster_apis(t: &mut Table) {
     t.add(0, alter, with!(RemoveRaftVoterRequest { voter_id: 99 }));
     t.add(0, describe, m::DescribeOperationsRequest::default());
     t.add(0, describe, m::FlushBackupRequest::default());
-    // It only hides tables, of which this node has none; `tables.rs` has the rights.
+    // DescribeTables only hides tables, and this node has none. `tables.rs` tests its rights.
     t.add(0, &[], m::DescribeTablesRequest::default());
     t.add(
         0,
@@ -684,7 +685,7 @@ fn security(t: &mut Table) {
     t.add(2, &[], m::SaslAuthenticateRequest::default());
 }
 
-/// Of one topic or of all, without automatic creation.
+/// A Metadata request for one topic or for all topics, without auto-creation.
 pub(super) fn metadata(name: Option<&str>) -> m::MetadataRequest {
     let topic = |name: &str| {
         with!(metadata_request::MetadataRequestTopic {

@@ -1,4 +1,4 @@
-//! The objects that all topics depend on: their second copies, their repair, and a restore without them.
+//! Tests of the objects that all topics depend on: their second copies, their repair, and a restore without them.
 
 use super::damage::flip;
 use super::*;
@@ -6,7 +6,7 @@ use super::*;
 const FOLDERS: [&str; 3] = ["/catalog", "/nodes", "/groups"];
 
 impl Site {
-    /// Has a record that the default retention would delete, and a group.
+    /// Creates a site with a group, and with a record so old that the default retention would delete it.
     async fn with_old_record() -> Self {
         let site = Self::new();
         site.source
@@ -20,14 +20,15 @@ impl Site {
         site
     }
 
-    /// Leaves the source paused.
+    /// Corrupts the objects in these folders, each with `suffix` appended. Leaves the source node paused.
     fn damage(&self, folders: &[&str], suffix: &str) {
         self.source.pause().unwrap();
         for path in folders
             .iter()
             .flat_map(|folder| files(&self.store, &format!("{folder}{suffix}/")))
         {
-            // The node may be between the two copies of an index.
+            // Skip an object without a copy, because the node may have been paused between writing the two copies of an
+            // index.
             let copy = FOLDERS
                 .iter()
                 .fold(path.display().to_string(), |path, folder| {

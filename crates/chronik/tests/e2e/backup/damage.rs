@@ -1,4 +1,4 @@
-//! Missing and corrupt objects: what `remote verify` names, and what `remote restore --skip-damaged` returns.
+//! Missing and corrupt objects: what `remote verify` reports, and what `remote restore --skip-damaged` restores.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use crate::node::{Node, data_dir};
 use crate::transactions::{Topic, producer};
 use crate::wire;
 
-/// Its store keeps every version, and no sweep repairs it.
+/// Creates a site whose store keeps every version, so that no sweep repairs it.
 fn site() -> Site {
     let dir = data_dir();
     let store = dir.path().join("store");
@@ -33,7 +33,7 @@ pub(super) fn flip(path: &Path, at: usize) {
 }
 
 impl Site {
-    /// Each line becomes a chunk.
+    /// Creates a topic and backs up each line separately, so that each becomes its own chunk.
     fn fill_slowly(&self, topic: &str, lines: &[&str]) {
         self.source
             .run(&format!("topic create {topic} --partitions 1"), "");
@@ -243,7 +243,7 @@ async fn a_damaged_catalog_index_or_snapshot_is_named_and_the_previous_one_serve
         assert_eq!(read(&site.target, name), "0=a 1=b");
         flip(&object, 12);
     }
-    // Of the topics one, orders and two.
+    // The committed offsets of the topics `one`, `orders` and `two`.
     assert_eq!(committed(&target, "billing").await, [2, 1, 2]);
 }
 
@@ -255,7 +255,7 @@ async fn a_lost_marker_neither_shows_aborted_records_nor_hides_committed_ones() 
     let mut own = producer(&client, "own", TransactionVersion::V2).await;
     let mut other = producer(&client, "other", TransactionVersion::V2).await;
     let mut lost = Vec::new();
-    // The other transaction makes a chunk end between a record and its marker.
+    // The second producer's open transaction makes a chunk end between the first producer's record and its marker.
     for (value, commits) in [("aborted", false), ("committed", true), ("aborted", false)] {
         topic.write(&mut own, value).await;
         topic.write(&mut other, "lost").await;
@@ -337,7 +337,7 @@ async fn a_restore_past_a_missing_manifest_resumes_after_the_source_has_replaced
     commit(&connect(&site.source).await, "billing", 1).await;
     site.backed_up();
     std::fs::remove_file(site.objects("orders", "manifests").pop().unwrap()).unwrap();
-    // A member of the group stops the first run.
+    // An active member of the group makes the first restore fail.
     site.target.run("topic create other", "");
     let target = connect(&site.target).await;
     let options = MembershipOptions {

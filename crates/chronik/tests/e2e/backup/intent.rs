@@ -1,4 +1,5 @@
-//! A restore brings back what the operator means, or says why not; and the backup has the last records.
+//! Tests that a restore brings back what the operator intends or explains why it cannot, and that the backup has the
+//! latest records.
 
 use serde_json::{Value, json};
 
@@ -8,7 +9,7 @@ use crate::node::{Node, data_dir};
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// No round comes by itself.
+/// Creates a site that uploads only once an hour, so that no periodic upload happens during a test.
 fn hourly() -> Site {
     let dir = data_dir();
     let store = dir.path().join("store");

@@ -1,10 +1,11 @@
-//! The store repairs the log of a single node, and a salvage drops only what the store lacks too. librdkafka reads.
+//! Tests that the store repairs the log of a single node, and that a salvage drops only records that the store also
+//! lacks. The records are read with librdkafka.
 
 use super::*;
 use crate::kcat;
 use crate::sick_disk::{self, cut, log_command};
 
-/// A stopped node, and a store that has its 4,500 records. They fill five segments.
+/// A stopped node with 4,500 records in five segments, and a store that has all of them.
 struct Stopped {
     data: PathBuf,
     store: PathBuf,
@@ -191,7 +192,7 @@ async fn transactions_keep_their_outcomes_when_a_salvaged_log_and_the_store_both
     let mut second = producer(&client, "2", TransactionVersion::V2).await;
     topic.write(&mut first, "aborted").await;
     topic.write(&mut second, "committed").await;
-    // They put the markers into a later block of the store.
+    // These large records push the markers into a later block of the store.
     for _ in 0..2 {
         node.run("produce t", &format!("{}\n", "x".repeat(300_000)));
     }
@@ -243,7 +244,7 @@ fn a_repair_of_a_compacted_log_brings_back_no_deleted_key() {
     crate::mistakes::spoil(&data.join("t-0"), "needle");
 
     let node = start_backed_up(&data, &store);
-    // It finds the damage sooner than the scrub.
+    // The dry run finds the damage sooner than the scrub would.
     node.command(&["topic", "salvage", "t", "--dry-run"]);
     node.find_line("segment_repaired");
     let records = read(&node);

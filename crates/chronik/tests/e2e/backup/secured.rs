@@ -1,4 +1,4 @@
-//! What `--all` restores beside the topics: users, ACLs, quotas and the schema registry.
+//! Tests what `--all` restores besides the topics: users, ACLs, quotas and the schema registry.
 
 use std::path::Path;
 use std::process::Command;
@@ -27,7 +27,7 @@ fn start_secured(dir: &Path, name: &str) -> Node {
     Node(launcher.start().unwrap())
 }
 
-/// A user that the command creates gets the password `NAME-password`.
+/// Runs a command as this user. If the command creates a user, that user gets the password `NAME-password`.
 pub(crate) fn run_as(node: &Node, (user, password): (&str, &str), line: &str) -> Ended {
     let words: Vec<_> = line.split(' ').collect();
     let mut command = Command::new(BINARY);
@@ -114,7 +114,7 @@ fn users_log_in_with_their_old_passwords_under_their_old_acls_and_none_is_overwr
     }
     assert_eq!(run_as(&new, old_admin, "topic list").code, Some(1));
 
-    // A later run brings back nothing that was revoked since.
+    // A repeated restore does not bring back anything that was revoked since the first.
     run_as(&new, new_admin, "user delete --json audit").json(0);
     assert_eq!(
         run_as(&new, new_admin, &restore).json(0)["users"],

@@ -1,4 +1,4 @@
-//! What the status says of a tiered topic whose records cannot be read, and for how long.
+//! Tests how the status reports a tiered topic whose records cannot be read, and for how long.
 
 use super::*;
 
@@ -33,7 +33,7 @@ fn a_problem_ends_with_its_cause_although_no_client_reads_again() {
     let mut site = Site::tiered();
     site.source.signal(chronik_testkit::Signal::KILL);
     until("the node ends", || !site.source.is_alive());
-    // With the default interval, no round comes to its help.
+    // Use the default upload interval, so that the problem cannot be cleared by an upload round.
     let url = format!("chronik.remote.url=file://{}", site.store.display());
     let node = Node::start_with(&site.dir.path().join("source"), &["--set", &url]);
     let (chunk, aside) = (

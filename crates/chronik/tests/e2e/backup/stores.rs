@@ -1,4 +1,4 @@
-//! Stores that are full, hang, are emptied or are wrong.
+//! Tests with stores that are full, hang, are emptied or are misconfigured.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
@@ -105,7 +105,7 @@ fn a_store_that_hangs_delays_no_client_and_no_start() {
     site.backed_up();
     let second;
     {
-        // Thaws before the nodes are dropped: a process that waits for the volume cannot end.
+        // The volume must thaw before the nodes are dropped, because a process that is blocked on it cannot exit.
         let _frozen = disk.freeze();
         site.source.run("produce orders", "b\n");
         second = start_backed_up(&site.dir.path().join("second"), &site.store);

@@ -1,6 +1,6 @@
 //! Tiered storage on one node: eviction, reads and deletions, and a store that is damaged or replaced.
 //!
-//! The client test `tiering.outgrows` has the main path, with three nodes and real clients.
+//! The client test `tiering.outgrows` covers the main path, with three nodes and real clients.
 
 use chronik_client::{Client, OffsetSpec};
 use chronik_protocol::generated as m;
@@ -26,7 +26,7 @@ pub(crate) fn until_evicted(node: &Node, topic: &str) {
 }
 
 impl Site {
-    /// The topic `orders`, whose records `a` to `c` are only in the store.
+    /// Creates a site with the topic `orders`, whose records `a` to `c` are only in the store.
     pub(super) fn tiered() -> Self {
         let site = Self::new();
         site.source
@@ -44,7 +44,7 @@ impl Site {
         self.source = start_backed_up(&self.dir.path().join("source"), store);
     }
 
-    /// A fetch from offset 0 must fail with a retriable error, and the status must say why.
+    /// Asserts that a fetch from offset 0 fails with a retriable error, and that the status gives the reason.
     async fn assert_unreadable(&self, reason: &str) {
         let mut request = wire::fetch_request("orders", 0, 1 << 20);
         (request.max_wait_ms, request.min_bytes) = (5_000, 1);
@@ -66,7 +66,7 @@ async fn listed(client: &Client, spec: OffsetSpec) -> Option<(i64, Option<Timest
     found.unwrap()[&FIRST].map(|it| (it.offset.get(), it.timestamp))
 }
 
-/// For the timestamps that [`OffsetSpec`] lacks.
+/// Sends ListOffsets with a special timestamp that [`OffsetSpec`] does not support.
 async fn listed_raw(client: &Client, node: &Node, timestamp: i64) -> i64 {
     use m::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
     let request = m::ListOffsetsRequest {
@@ -138,7 +138,8 @@ async fn evicted_records_are_found_by_offset_and_time_also_after_a_restart_and_i
     assert_eq!(Some(metric), orders["remote_bytes"].as_f64());
     assert!(plain["size_bytes"].as_u64() > Some(0) && plain["remote_bytes"].is_null());
 
-    // A cluster with a store keeps the topic tiered, and one without it says that it does not.
+    // A restore into a cluster with a store keeps the topic tiered. A restore into a cluster without a store warns that
+    // it does not.
     let restored = site.restore("paid");
     let warnings = restored["warnings"].to_string();
     assert!(
@@ -198,7 +199,7 @@ fn trims_retention_and_turning_it_off_delete_evicted_records_for_good() {
     assert_eq!(read(&site.source, "orders"), "4=e");
 }
 
-/// The first read caches a chunk that reaches from the evicted records into the log.
+/// The first read caches a chunk that spans both evicted records and records that are still in the local log.
 #[tokio::test]
 async fn a_topic_that_is_compacted_and_tiered_again_returns_no_removed_value() {
     let site = Site::new();
@@ -298,7 +299,7 @@ async fn a_fetch_that_finds_local_records_waits_for_the_evicted_ones_too() {
     let began = Instant::now();
     let response = connection.ask(&request).await.unwrap();
     let has_records = |at: usize| response.responses[at].partitions[0].records != Some("".into());
-    // On a busy machine the load may take longer than the fetch waits.
+    // On a busy machine, loading the evicted records may take longer than the fetch waits.
     assert!(has_records(0) && (has_records(1) || began.elapsed() >= Duration::from_millis(500)));
 }
 
@@ -328,7 +329,7 @@ fn a_filling_disk_evicts_what_the_local_retention_would_keep() {
     let lines = format!("{}\n", "x".repeat(20_000)).repeat(100);
     node.run("produce orders", &lines);
     node.run("remote status --wait 30s", "");
-    // The controller gives the topic its store only after the first upload.
+    // Wait, because the controller records the topic's store only after the first upload.
     let local_start = || described(&node, "orders")["local_start_offset"].clone();
     until("the topic is tiered", || !local_start().is_null());
     assert_eq!(local_start(), 0);

@@ -1,4 +1,4 @@
-//! The restore window: what leaves the store, and what a restore then says.
+//! The restore window: which objects are deleted from the store, and what a restore reports afterwards.
 
 use super::{Site, files, start_with_window, until};
 use crate::migrate::read;

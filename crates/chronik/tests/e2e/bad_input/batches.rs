@@ -1,4 +1,4 @@
-//! Record batches that are none, compressed bombs among them: the answers are Kafka 4.3.1's but
+//! Tests with invalid record batches, including compression bombs. The error codes are those of Kafka 4.3.1, except
 //! where the table says otherwise.
 
 use std::fmt::Write as _;
@@ -22,21 +22,21 @@ const PRODUCER_ID_AT: usize = 43;
 const COUNT_AT: usize = 57;
 const RECORDS_AT: usize = 61;
 
-/// A good batch with other bytes at a place, and a CRC that fits them.
+/// A valid batch with `bytes` written at position `at`, and with the CRC recomputed.
 fn with(at: usize, bytes: &[u8]) -> Bytes {
     let mut batch = batch(Codec::None, b"value").to_vec();
     batch[at..at + bytes.len()].copy_from_slice(bytes);
     sealed(batch)
 }
 
-/// With the CRC of its bytes.
+/// Recomputes the CRC of a batch.
 fn sealed(mut batch: Vec<u8>) -> Bytes {
     let crc = crc_fast::crc32_iscsi(&batch[ATTRIBUTES_AT..]);
     batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
     batch.into()
 }
 
-/// With these bytes for its records.
+/// A batch with these attributes, and with these raw bytes as its records.
 fn with_records(attributes: u8, records: &[u8]) -> Bytes {
     let mut batch = batch(Codec::None, b"value")[..RECORDS_AT].to_vec();
     batch.extend_from_slice(records);
@@ -46,7 +46,8 @@ fn with_records(attributes: u8, records: &[u8]) -> Bytes {
     sealed(batch)
 }
 
-/// What is sent, and the code that Kafka 4.3.1 answered to the same; -1 is UNKNOWN_SERVER_ERROR.
+/// The invalid batches, each with a name and the error code that Kafka 4.3.1 returned for it. -1 is
+/// UNKNOWN_SERVER_ERROR.
 fn hostile() -> Vec<(&'static str, Bytes, i16)> {
     let good = batch(Codec::None, b"value");
     let records = good[RECORDS_AT..].to_vec();
@@ -160,11 +161,11 @@ async fn hostile_batches_get_kafkas_answer_and_what_is_stored_stays_readable() {
     assert_bounded(&node, BUDGET);
 }
 
-/// A zstd frame of one record whose value is `blocks` times 128 KiB of zeros, with a window of
-/// `window_log` bits (RFC 8878).
+/// A batch with a zstd frame of one record, whose value is `blocks` times 128 KiB of zeros. The frame's window size is
+/// 2 to the power of `window_log` (RFC 8878).
 fn zstd_bomb(window_log: u8, blocks: u32) -> Bytes {
     const BLOCK: u32 = 128 << 10;
-    // Five bytes, whatever the value.
+    // Encodes a varint in five bytes, whatever its value.
     let varint = |value: u32| {
         [0, 7, 14, 21, 28].map(|shift| {
             let bits = ((value * 2) >> shift).to_le_bytes()[0] & 0x7f;
@@ -184,14 +185,14 @@ fn zstd_bomb(window_log: u8, blocks: u32) -> Bytes {
         frame.extend(block(BLOCK, run));
         frame.push(0);
     }
-    // No headers.
+    // The record's header count is 0.
     frame.extend(block(1, last_run));
     frame.push(0);
     with_records(Codec::Zstd.id(), &frame)
 }
 
-/// A batch of a few kilobytes that decompresses to many times the budget is validated like any
-/// other. It is refused only if its window, or the batch that the topic stores, is too large.
+/// A batch of a few kilobytes that decompresses to many times the memory budget is validated like any other batch. It
+/// is refused only if its zstd window is too large, or if the batch that the topic would store is too large.
 #[tokio::test]
 async fn compressed_bombs_cost_no_memory() {
     let dir = data_dir();

@@ -1,4 +1,4 @@
-//! Frames, headers and request bodies that are no request.
+//! Tests with malformed frames, headers and request bodies.
 
 use std::fmt::Write as _;
 use std::io::{Read, Write};
@@ -15,9 +15,9 @@ fn metadata(body: &[u8]) -> Vec<u8> {
     frame(&[&header(3, 1), body].concat())
 }
 
-/// Kafka 4.3.1 was sent the same bytes. It closes without an answer on all of these but two: a
-/// Metadata request of 100 MiB, which is too large for this budget, is answered, and an array of a negative count is read as null
-/// (`docs/compatibility.md`).
+/// The malformed frames, each with a name. Kafka 4.3.1 closes the connection without a response for all but two of
+/// them: it responds to the Metadata request of 100 MiB, which is too large for this test's budget, and it reads an
+/// array with a negative count as null (`docs/compatibility.md`).
 fn hostile() -> Vec<(&'static str, Vec<u8>)> {
     let named = |name: &[u8]| [&1_i32.to_be_bytes()[..], name].concat();
     // Two empty strings, then a tagged-field section that claims 26 million fields.
@@ -145,8 +145,8 @@ fn an_unknown_version_of_api_versions_is_answered_in_version_zero() {
     assert_eq!(answer[10..14], 1_i32.to_be_bytes());
 }
 
-/// Else its connection, and what is charged for it, would outlive a client that went away: a
-/// parked fetch reads nothing.
+/// A parked fetch does not read from its socket. Without this limit, the connection and the memory charged for it would
+/// outlive a client that has gone away.
 #[tokio::test]
 async fn a_fetch_that_would_wait_for_weeks_is_answered_when_its_connection_counts_as_idle() {
     let dir = data_dir();

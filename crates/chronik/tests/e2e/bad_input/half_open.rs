@@ -1,4 +1,4 @@
-//! Thousands of connections that begin a request and never go on.
+//! Tests with thousands of connections that begin a request and never complete it.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -7,9 +7,10 @@ use super::raise_open_files;
 use crate::node::{Node, data_dir};
 use crate::wire::{READ_MAX, assert_serves, connect};
 
-/// More than the default memory budget alone has space for.
+/// More connections than fit into the default memory budget alone.
 const CONNECTIONS: usize = 7_000;
-/// Fits into the listener's backlog. Each overflow costs a second, and the node closes the first connection after 30.
+/// The number of connections opened at once, which fits into the listen backlog. Each overflow of the backlog would
+/// cost a second, and the node closes the first connection after 30 s.
 const BURST: usize = 500;
 
 #[tokio::test]
@@ -25,7 +26,7 @@ async fn seven_thousand_half_open_connections_are_cheap_and_end_and_a_new_client
             socket.write_all(&[0, 0]).unwrap();
             socket
         }));
-        // The node accepts in order, so this also waits for the burst.
+        // The node accepts connections in order, so this also waits until it has accepted the burst.
         let served = tokio::time::timeout(READ_MAX, assert_serves(&node.kafka)).await;
         assert!(served.is_ok(), "a new client was not served");
     }
@@ -46,7 +47,8 @@ async fn seven_thousand_half_open_connections_are_cheap_and_end_and_a_new_client
     assert!(line.contains(reason), "{line}");
 }
 
-/// As after a restart, when all clients come back at once. macOS limits every backlog to 128.
+/// Such a burst occurs after a restart, when all clients reconnect at once. The test is Linux-only, because macOS
+/// limits every backlog to 128.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_burst_of_connections_fits_into_the_listen_backlog() {
@@ -67,7 +69,7 @@ fn stalled_http_clients_make_way_for_a_health_check() {
     let stalled: Vec<TcpStream> = (0..200).map(|_| connect(&node.http)).collect();
     assert!(node.get("/livez").starts_with("HTTP/1.1 200"));
     assert_eq!((&stalled[0]).read(&mut [0]).unwrap(), 0);
-    // Before the timeout for a request, which closes all of them.
+    // Send the request before the request timeout closes all the stalled connections.
     let mut newest = &stalled[199];
     newest.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();
     let mut response = String::new();

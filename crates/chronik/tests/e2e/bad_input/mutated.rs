@@ -1,4 +1,4 @@
-//! Real requests with bytes changed, at a live node: 20,000 of them, the same in every run.
+//! Sends 20,000 real requests with mutated bytes to a running node. The mutations are the same in every run.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -11,10 +11,10 @@ use crate::node::data_dir;
 use crate::wire::{assert_serves, connect, frame};
 
 const FRAMES: usize = 20_000;
-/// Frames on one connection; the first that is malformed ends it.
+/// The number of frames per connection. The first malformed frame closes the connection.
 const FRAMES_EACH: usize = 25;
 
-/// Small, fast, the same everywhere (xorshift64*).
+/// A small, fast random number generator that gives the same numbers on every platform (xorshift64*).
 struct Random(u64);
 
 impl Random {
@@ -27,7 +27,7 @@ impl Random {
     }
 }
 
-/// Every request that Kafka's own serializer wrote, behind a header of its version.
+/// Every sample request that Kafka's own serializer wrote, each prefixed with a header for its version.
 fn requests() -> Vec<Vec<u8>> {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -61,11 +61,12 @@ fn unhex(text: &str) -> impl Iterator<Item = u8> {
         .map(move |pair| digit(pair[0]) << 4 | digit(pair[1]))
 }
 
-/// One to four changes: a bit, a byte that looks like a length, an end, another request's tail.
+/// Applies one to four mutations. Each flips a bit, writes bytes that look like a length, truncates the request, or
+/// replaces its tail with that of another request.
 fn mutate(random: &mut Random, bytes: &[u8], other: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..=random.below(4) {
-        // The api key stays, so that what is behind it is reached.
+        // Keep the API key, so that the node goes on to parse the rest of the request.
         let at = 2 + random.below(bytes.len() - 2);
         match random.below(5) {
             0 => bytes[at] ^= 1 << random.below(8),
@@ -84,7 +85,7 @@ fn mutate(random: &mut Random, bytes: &[u8], other: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Says that nothing more comes, and waits until the node has dealt with all that came.
+/// Shuts down the write side of the socket, and waits until the node has processed everything that was sent.
 fn finish(socket: &mut TcpStream) {
     let _ = socket.shutdown(Shutdown::Write);
     let mut answers = Vec::new();
@@ -96,7 +97,7 @@ fn finish(socket: &mut TcpStream) {
 #[tokio::test]
 async fn twenty_thousand_mutated_requests_leave_the_node_serving_within_its_memory() {
     let dir = data_dir();
-    // A changed fetch may ask to wait for weeks; it is answered when idle connections are.
+    // A mutated fetch may wait for weeks. The short idle timeout makes the node respond to it.
     let settings = "\"connections.max.idle.ms\" = 200\n\"auto.create.topics.enable\" = false";
     let mut node = start(&dir, settings);
     let requests = requests();

@@ -1,4 +1,4 @@
-//! Clients that hold memory for requests and make no progress must not hold up others.
+//! Clients that hold request memory and make no progress must not block other clients.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,8 @@ const PRODUCE: i16 = 0;
 const METADATA: i16 = 3;
 const USED: &str = "chronik_memory_budget_used_bytes";
 
-/// Opens connections that claim a request of `size` bytes, send `sent` of them, and then trickle.
+/// Opens connections that announce a request of `size` bytes, send `sent` bytes of it, and then send one byte per
+/// second.
 async fn stall(node: &Node, count: usize, api: i16, size: usize, sent: usize) -> JoinSet<()> {
     static ZEROS: [u8; MIB] = [0; MIB];
     let mut clients = JoinSet::new();
@@ -36,8 +37,8 @@ async fn stall(node: &Node, count: usize, api: i16, size: usize, sent: usize) ->
     clients
 }
 
-/// A new client creates a topic, writes a small and a large record, and reads them. The limit is far
-/// above the usual time; a client that waits for the stalled ones needs minutes.
+/// Asserts that a new client can create a topic, write a small and a large record, and read them. The time limit is far
+/// above the usual time, but a client that had to wait for the stalled clients would need minutes.
 async fn assert_new_client_works(node: &Node, topic: &str) {
     let work = async {
         let began = Instant::now();
@@ -81,7 +82,7 @@ async fn two_thousand_stalled_senders_of_any_claimed_size_hold_up_no_new_client(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_senders_give_up_their_connections_when_none_is_left() {
     let dir = data_dir();
-    // Memory for 1,024 connections, and for 64 beyond them.
+    // This budget has memory for 1,024 connections, and for 64 more beyond that limit.
     let node = start_with_budget(&dir, 16 * MIB, "");
     let _heads = stall(&node, 1200, METADATA, 1000, 0).await;
     node.wait_for_line("the request arrives too slowly while other clients wait");

@@ -1,4 +1,4 @@
-//! Clients that ask and never read their answers.
+//! Tests with clients that send requests and never read the responses.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::wire::{
     read_all,
 };
 
-/// The pool of replies is five sixteenths of it, and one fetch takes a quarter of that at most.
+/// The memory budget. The response pool is five sixteenths of it, and one fetch takes at most a quarter of that pool.
 const BUDGET: usize = 16 << 20;
 
 /// The resource type of a group's configuration.
@@ -25,15 +25,15 @@ const GROUP: i8 = 32;
 
 const TOO_SLOW: &str = "of its response in 1 s while other requests wait for memory";
 
-/// A connection with a small receive buffer.
+/// Opens a connection with a small receive buffer.
 async fn connect(address: &str) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4 << 10).unwrap();
     socket.connect(address.parse().unwrap()).await.unwrap()
 }
 
-/// A client with little room in its kernel that writes requests for as long as it can, and reads
-/// nothing; it ends when it is cut off, or with its test.
+/// Runs a client with a small receive buffer that writes requests for as long as it can and reads nothing. It ends when
+/// the node disconnects it or the test ends.
 async fn never_reading(address: String, request: Bytes) {
     let mut stream = connect(&address).await;
     while stream.write_all(&request).await.is_ok() {}
@@ -56,8 +56,8 @@ fn fetch(topic: &str, max_bytes: i32) -> Bytes {
     encode_request(1, None, 11, &request).unwrap().into_bytes()
 }
 
-/// The pool holds 22 of these responses as copies. A consumer does not wait until the clients before
-/// it have had their turn and are disconnected.
+/// The response pool has space for only 22 copied responses of this size. A consumer must not have to wait until each
+/// earlier client has been served and then disconnected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replies_nobody_reads_keep_no_other_consumer_waiting() {
     const CLIENTS: usize = 120;
@@ -67,7 +67,8 @@ async fn replies_nobody_reads_keep_no_other_consumer_waiting() {
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
         let mut client = connect(&node.kafka).await;
-        // A batch above the limit of its fetch is copied; others are sent from their file.
+        // A batch that exceeds the fetch's size limit is copied into memory. Other batches are sent zero-copy from
+        // their file.
         let requests = fetch("unread", 800 << 10).repeat(8);
         client.write_all(&requests).await.unwrap();
         clients.push(client);
@@ -102,11 +103,11 @@ async fn a_paused_consumer_stays_connected_while_clients_that_hold_the_memory_ar
     let requests = fetch("zero-copy", 1 << 20).repeat(FETCHES);
     paused.write_all(&requests).await.unwrap();
     paused.readable().await.unwrap();
-    // Each holds 20 copies of the batch, which is too small to be sent from its file.
+    // Each response holds 20 copied batches, because the batches are too small for a zero-copy read.
     let request = fetch_partitions("copied", 20, 2 << 20);
     let request = encode_request(1, None, 11, &request).unwrap().into_bytes();
     let address = node.kafka.clone();
-    // Clients keep arriving, because the pool may never be short for any fixed number of them.
+    // Keep adding clients, because a fixed number of them might never exhaust the pool.
     let arrivals = tokio::spawn(async move {
         let mut others = JoinSet::new();
         loop {
@@ -132,12 +133,13 @@ async fn a_client_that_does_not_read_is_disconnected_at_the_idle_timeout() {
     node.wait_for_line("the client read nothing of its response for 2 s");
 }
 
-/// A reply that is not a fetch brings no room of its own: unread, it takes that of connections.
+/// A response other than Fetch has no memory reservation of its own. While it is unread, it is charged to the
+/// connections' pool.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_replies_of_any_api_are_charged_and_new_clients_are_served() {
     let dir = data_dir();
     let node = start_with_budget(&dir, BUDGET, "");
-    // A small request, so that nothing waits for memory: that would disconnect the clients sooner.
+    // The request is small, so that no request waits for memory, which would disconnect the clients sooner.
     let groups = (0..190).map(|i| m::describe_configs_request::DescribeConfigsResource {
         resource_type: GROUP,
         resource_name: i.to_string().into(),
@@ -148,7 +150,7 @@ async fn unread_replies_of_any_api_are_charged_and_new_clients_are_served() {
         ..Default::default()
     };
     let request = encode_request(1, None, 3, &request).unwrap().into_bytes();
-    // Each leaves a reply of more than 100 KiB unread, and the connections' pool is 3 MiB.
+    // Each client leaves a response of more than 100 KiB unread, and the connections' pool is 3 MiB.
     for _ in 0..32 {
         tokio::spawn(never_reading(node.kafka.clone(), request.clone()));
     }

@@ -1,4 +1,4 @@
-//! Replicas of a compacted topic that are away for longer than `delete.retention.ms`.
+//! Tests with replicas of a compacted topic that are down for longer than `delete.retention.ms`.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +29,8 @@ const FIRST: PartitionId = PartitionId::new(0);
 /// The last record of each key; `None` is a tombstone.
 type Table = BTreeMap<String, Option<String>>;
 
-/// A cluster whose preferred leader was killed during a transaction. That transaction was aborted since,
-/// and the key `deleted` has a tombstone.
+/// A cluster whose preferred leader was killed during a transaction. That transaction has since been aborted, and the
+/// key `deleted` has a tombstone.
 struct Absence {
     cluster: Cluster,
     client: Client,
@@ -88,7 +88,7 @@ impl Absence {
         pause().await;
     }
 
-    /// Writes until each of the other replicas has made more passes than the removal of a marker takes.
+    /// Writes until each remaining replica has run more compaction passes than it takes to remove a transaction marker.
     async fn compact(&mut self) {
         for node in self.present.clone() {
             let passes = |cluster: &Cluster| {
@@ -122,7 +122,7 @@ impl Absence {
         self.cluster.until_all_tell(asked, &[TOPIC], leads).await;
     }
 
-    /// What a `read_committed` consumer gets from the leader.
+    /// Reads the topic from the leader as a `read_committed` consumer.
     async fn read(&self) -> Table {
         let range = PartitionRange {
             topic: TOPIC.to_owned(),

@@ -1,4 +1,5 @@
-//! Where the commands about a cluster find it: in a flag, a variable or a node's file.
+//! Tests how the `chronik cluster` commands find the cluster: through a flag, an environment variable or a node's
+//! configuration file.
 
 use std::process::Command;
 
@@ -7,7 +8,7 @@ use crate::node::{Node, Reserved, data_dir};
 
 const COMMANDS: [&str; 2] = ["status", "elect-leaders"];
 
-/// Runs `chronik cluster`, which knows only what it is told here.
+/// Runs `chronik cluster` with these arguments and variables, without an inherited address or configuration file.
 fn chronik(args: &[&str], environment: &[(&str, &str)]) -> (Option<i32>, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_chronik"))
         .arg("cluster")
@@ -34,7 +35,7 @@ fn with_an_empty_address_nobody_is_asked_and_one_line_says_how_to_name_one() {
         for way in ["--bootstrap", "CHRONIK_BOOTSTRAP", "--config"] {
             assert!(text.contains(way), "{text}");
         }
-        // Where nodes listen by default was not said either.
+        // A file without `listeners` is an error too: the command does not assume the default listener.
         let (code, text) = chronik(&[command, "--config", file], &[]);
         assert_eq!(code, Some(2), "{text}");
         assert!(text.contains(file) && text.contains("listeners"), "{text}");
@@ -48,7 +49,7 @@ fn a_flag_counts_before_the_environment_and_that_before_a_nodes_file() {
     let reserved = Reserved::new().unwrap();
     let nowhere = reserved.address.to_string();
     let dir = data_dir();
-    // The secret is not for everybody who may ask.
+    // The secret file does not exist, because a user of these commands may have no access to the secret.
     let write = |name: &str, address: &str| {
         let file = dir.path().join(name);
         let text = format!(

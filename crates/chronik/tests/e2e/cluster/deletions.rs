@@ -1,4 +1,4 @@
-//! Records that are deleted while one of their replicas stands still.
+//! Tests DeleteRecords while one replica is paused.
 
 use chronik_client::Connection;
 use chronik_protocol::Codec;
@@ -11,7 +11,7 @@ use crate::wire;
 
 const TOPIC: &str = "trimmed";
 
-/// Makes a topic whose partitions have these replicas, the leader first.
+/// Creates a topic whose partitions have these replicas. The first replica of each is its leader.
 pub(super) async fn create(connection: &Connection, name: &str, replicas: [[usize; 2]; 2]) {
     use m::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
     let assignments = (0..).zip(replicas).map(|(partition_index, nodes)| {
@@ -36,7 +36,7 @@ pub(super) async fn create(connection: &Connection, name: &str, replicas: [[usiz
     assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0]);
 }
 
-/// Waits until a node's own replica of the second partition begins behind its first record.
+/// Waits until the node's own replica of the second partition has deleted its first record.
 async fn until_deleted_on(connection: &Connection) {
     let mut fetch = wire::fetch_request(TOPIC, 0, 1 << 20);
     fetch.topics[0].partitions[0].partition = 1;
@@ -55,7 +55,7 @@ async fn until_deleted_on(connection: &Connection) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn success_of_a_deletion_waits_for_slow_replicas_and_other_partitions_do_not() {
-    // Who stands still is to stay in the cluster.
+    // The long session timeout keeps the paused broker from being fenced.
     let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let leader = cluster.controller(1).await;
     let [still, other] = cluster.others(leader);
@@ -73,7 +73,7 @@ async fn success_of_a_deletion_waits_for_slow_replicas_and_other_partitions_do_n
     cluster.node(still).signal(Signal::STOP);
     cluster.node(still).until_still();
 
-    // Asking again makes it no truer.
+    // A retry must time out too, because the paused replica has still not deleted the records.
     for _ in 0..2 {
         let slow = wire::delete_request(&[(TOPIC, 0)], 0);
         let response = connection.call(&slow, 2).await.unwrap();

@@ -43,7 +43,7 @@ pub(super) fn add(t: &mut Table, fixture: &Fixture) {
             })]
         }),
     );
-    // It has no session, which is checked before the topics are.
+    // This request has no share session. The session is checked before the topics, so no topic right is needed.
     t.add(
         2,
         &[group(Read)],
