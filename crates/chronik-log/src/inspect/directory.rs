@@ -13,13 +13,13 @@ use crate::error::OpenError;
 use crate::journal::file::JournalFile;
 use crate::journal::mark::JournalMark;
 use crate::journal::scan::Scanned;
-use crate::log::{Failed, Found, GAPS_FILE, SegmentBounds, dir_name_of, read_gaps};
+use crate::log::{Failed, GAPS_FILE, RecoveryPlan, SegmentBounds, dir_name_of, read_gaps};
 
 /// The information collected about the partition directories below the inspected path.
 #[derive(Default)]
 pub(super) struct Directories {
     /// The journal's state for each partition directory.
-    journaled: BTreeMap<PathBuf, Found>,
+    journaled: BTreeMap<PathBuf, RecoveryPlan>,
     is_after_crash: bool,
     /// The segments read in each directory: the base offset, the size and, if the segment is intact, the offset after
     /// its last batch.
@@ -66,7 +66,7 @@ impl Directories {
                     format!("operation {number} is missing from the journal"),
                 );
             }
-            this.journaled.insert(dir, Found::new(traced));
+            this.journaled.insert(dir, RecoveryPlan::new(traced));
         }
         Ok(this)
     }
