@@ -106,6 +106,7 @@ pub struct Controller {
     voters: BTreeSet<NodeId>,
     departed: BTreeSet<NodeId>,
     holdups: BTreeMap<NodeId, Holdups>,
+    busy: BTreeSet<NodeId>,
 }
 
 /// The outcome of one request.
@@ -126,6 +127,7 @@ impl Controller {
             voters: BTreeSet::new(),
             departed: BTreeSet::new(),
             holdups: BTreeMap::new(),
+            busy: BTreeSet::new(),
         }
     }
 
@@ -147,6 +149,12 @@ impl Controller {
         self.holdups = holdups;
     }
 
+    /// Sets the brokers whose clients fill their link or disk, or could do so. An unhealthy broker hands its
+    /// leaderships to them only if no other replica can lead.
+    pub fn set_busy(&mut self, busy: BTreeSet<NodeId>) {
+        self.busy = busy;
+    }
+
     /// The minimum size that an ISR led by `leader` must keep for an unhealthy `broker` to leave it. Returns `None` if
     /// the broker has no reason to leave. A slow replica still provides redundancy, so it never leaves an ISR with only
     /// one member behind.
@@ -164,7 +172,7 @@ impl Controller {
             return None;
         }
         let holdup = match (self.holdups.get(&broker.node), leader) {
-            (Some(holdups), Some(leader)) => *holdups.get(&leader)?,
+            (Some(holdups), Some(leader)) => *holdups.leaders.get(&leader)?,
             (None, _) | (_, None) => Holdup::Slow,
         };
         Some(match holdup {

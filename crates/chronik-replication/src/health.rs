@@ -169,6 +169,8 @@ pub struct Assessment {
     pub holdups: BTreeMap<NodeId, Holdups>,
     /// The brokers that stall under their clients' load, and keep their leaderships.
     pub overloaded: BTreeSet<NodeId>,
+    /// The brokers whose clients fill their link or disk, or could do so. They should get no further leaderships.
+    pub busy: BTreeSet<NodeId>,
     /// The brokers that get their leaderships back immediately, because the stall has moved along with the leaderships.
     pub restored: BTreeSet<NodeId>,
     /// The disk faults that the nodes report, whether or not they have stepped aside for them.

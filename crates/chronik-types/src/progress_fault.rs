@@ -1,7 +1,7 @@
 //! Why a link between two nodes does not work, and why a node that slows down the others has stepped aside from
 //! leadership and ISRs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::NodeId;
@@ -127,8 +127,14 @@ pub enum Holdup {
     Stopped,
 }
 
-/// The effect of one node on each leader, which may be the node itself. A leader that is not in the map is unaffected.
-pub type Holdups = BTreeMap<NodeId, Holdup>;
+/// The commits that one node delays.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Holdups {
+    /// The leaders that it delays as their follower. Other leaders are unaffected.
+    pub leaders: BTreeMap<NodeId, Holdup>,
+    /// The followers for which its own commits wait. Partitions that it leads without them are unaffected.
+    pub followers: BTreeSet<NodeId>,
+}
 
 /// Reads one byte that selects an item of `all`, numbered from 1. A 0 is read as `None`.
 fn read_numbered<T: Copy>(

@@ -330,6 +330,7 @@ fn update_health(
     }
     // The partitions are checked even if the status is unchanged, because their changes may span several entries.
     let is_active = |node| image.is_active(node);
+    let in_maintenance: Vec<_> = image.brokers_in_maintenance().collect();
     for topic in image.topics() {
         let mut rules = election(image, &topic.name, &is_active, None);
         // The image does not have this broker's new status yet.
@@ -345,6 +346,12 @@ fn update_health(
             }
             let mut isr = state.isr.clone();
             isr.retain(|member| *member != node);
+            // A busy broker ranks like one in maintenance, but keeps the leaderships that it has.
+            let busy = controller
+                .busy
+                .iter()
+                .filter(|_| state.leader == Some(node) && broker.has_fault());
+            rules.maintenance = in_maintenance.iter().chain(busy).copied().collect();
             let handed_over = rules.change(state, &state.isr);
             let leader = handed_over.as_ref().unwrap_or(state).leader;
             let min_isr = image.min_isr(&topic.name, state);
@@ -364,13 +371,12 @@ fn update_health(
             let yields_to_elr = request.status == WantedStatus::Unreachable
                 && state.isr == [node]
                 && state.elr.iter().any(can_lead);
-            // If a broker delays replication only as a follower and has to stay in the ISR, it is better to keep it as
-            // the leader.
+            // A broker that has to stay in the ISR remains the leader while its commits do not wait. It might be unable
+            // to follow another leader, which would then be left with the only copy.
             let leads_well = broker.has_fault()
-                && controller
-                    .holdups
-                    .get(&node)
-                    .is_some_and(|holdups| !holdups.contains_key(&node));
+                && controller.holdups.get(&node).is_some_and(|holdups| {
+                    !isr.iter().any(|other| holdups.followers.contains(other))
+                });
             if leads_well
                 && state.leader == Some(node)
                 && least.is_some()

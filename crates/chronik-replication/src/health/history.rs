@@ -156,10 +156,13 @@ impl History {
         self.dropouts.clear();
     }
 
-    /// Ends the hold, because the stall has stayed on the other node and so was not caused by this broker's load. Only
+    /// Ends the hold if the stall has stayed on the other node, and so was not caused by this broker's load. Only
     /// a first hold ends early, because a load that cannot be moved back would otherwise keep moving for ever.
     pub(super) fn release(&mut self) {
-        self.undone_at.take_if(|_| self.hold.length() == HOLD_MIN);
+        let has_stalled_again =
+            |undone_at: Instant| self.overloaded_at > Some(undone_at + SETTLING);
+        self.undone_at
+            .take_if(|undone_at| self.hold.length() == HOLD_MIN && !has_stalled_again(*undone_at));
     }
 
     pub(super) fn note_overload(&mut self, now: Instant) {

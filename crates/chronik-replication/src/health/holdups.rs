@@ -1,4 +1,4 @@
-//! Finds the leaders whose commits a node delays as their follower. The node stays in the ISRs of all other leaders.
+//! Finds the partitions that a node delays, by their leaders and followers. The node keeps its place in all others.
 
 use std::collections::BTreeSet;
 
@@ -11,57 +11,73 @@ use super::{Aside, ClusterView, Waits, Window};
 
 const WINDOWS: [fn(Waits) -> Window; 2] = [|waits| waits.recent, |waits| waits.minute];
 
-/// The leaders whose commits wait, or would wait, for `node`. The set includes `node` itself, unless it causes delays
-/// only as a follower.
-fn held_up_leaders(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTreeSet<NodeId> {
-    let others = || {
-        cluster
-            .brokers
-            .keys()
-            .copied()
-            .filter(|other| *other != node)
-    };
-    let links = |other| [cluster.waits(node, other), cluster.waits(other, node)];
-    let has_failed = |other| links(other).iter().any(|link| link.has_failed());
-    // A node that cannot reach the controller gets no metadata, so it would not follow a new leader.
-    let is_cut_off = cluster.controller.is_some_and(has_failed);
-    let is_in_links = aside.disk_fault.is_none()
+fn peers_of(cluster: &ClusterView, node: NodeId) -> impl Iterator<Item = NodeId> {
+    cluster
+        .brokers
+        .keys()
+        .copied()
+        .filter(move |other| *other != node)
+}
+
+fn has_failed_link(cluster: &ClusterView, one: NodeId, other: NodeId) -> bool {
+    cluster.waits(one, other).has_failed() || cluster.waits(other, one).has_failed()
+}
+
+/// Whether the fault is in the node's links. Any other fault affects all of its partitions.
+fn is_link_fault(aside: Aside) -> bool {
+    aside.disk_fault.is_none()
         && matches!(
             aside.cause,
             Some(AsideCause::FailedLinks | AsideCause::SlowReplication)
-        );
-    if is_cut_off || !is_in_links || BrokenVariant::LeavesEveryIsr.is_active() {
-        return cluster.brokers.keys().copied().collect_btree();
-    }
-    let mut leaders: BTreeSet<_> = others().filter(|other| has_failed(*other)).collect_btree();
-    if others().any(|other| {
-        has_failed(other) && cluster.waits(node, other).commits.recent.mean_ms >= WAITING_MS
-    }) {
-        leaders.insert(node);
-    }
-    leaders.extend(waiting_peers(cluster, node));
-    for window in WINDOWS {
-        let own_commits = others()
-            .map(|other| window(cluster.waits(node, other).commits).mean_ms)
-            .max();
-        if longest_stall(cluster, node, window)
-            .is_some_and(|longest| own_commits > Some(longest / FACTOR))
-        {
-            leaders.insert(node);
-        }
-    }
-    leaders
+        )
+        && !BrokenVariant::LeavesEveryIsr.is_active()
 }
 
-/// Updates `holdups`, the leaders that `node` has delayed since it stepped aside. Failed probes alone do not prove that
+/// The leaders whose commits wait, or would wait, for `node`.
+fn held_up_leaders(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTreeSet<NodeId> {
+    // A node that cannot reach the controller gets no metadata, so it would not follow a new leader.
+    let is_cut_off = cluster
+        .controller
+        .is_some_and(|controller| has_failed_link(cluster, node, controller));
+    let waiting = waiting_peers(cluster, node);
+    peers_of(cluster, node)
+        .filter(|peer| {
+            is_cut_off
+                || !is_link_fault(aside)
+                || has_failed_link(cluster, node, *peer)
+                || waiting.contains(peer)
+        })
+        .collect_btree()
+}
+
+/// The followers for which the commits of `node` wait.
+fn awaited_followers(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTreeSet<NodeId> {
+    let is_awaited = |peer: &NodeId| {
+        let commits = cluster.waits(node, *peer).commits;
+        let is_like_stall = |window: fn(Waits) -> Window| {
+            longest_stall(cluster, node, window)
+                .is_some_and(|longest| window(commits).mean_ms > longest / FACTOR)
+        };
+        (has_failed_link(cluster, node, *peer) && commits.recent.mean_ms >= WAITING_MS)
+            || WINDOWS.into_iter().any(is_like_stall)
+    };
+    peers_of(cluster, node)
+        .filter(|peer| !is_link_fault(aside) || is_awaited(peer))
+        .collect_btree()
+}
+
+/// Updates `holdups`, the commits that `node` has delayed since it stepped aside. Failed probes alone do not prove that
 /// replication has stopped, because the replication connection may still work. Once replication has stopped, it counts
 /// as stopped until the link recovers.
 pub(super) fn update(cluster: &ClusterView, node: NodeId, aside: Aside, holdups: &mut Holdups) {
     for leader in held_up_leaders(cluster, node, aside) {
-        holdups.entry(leader).or_insert(Holdup::Slow);
+        holdups.leaders.entry(leader).or_insert(Holdup::Slow);
     }
+    holdups
+        .followers
+        .extend(awaited_followers(cluster, node, aside));
     let has_failed_disk = aside.disk_fault.is_some_and(|fault| !fault.is_slowness());
-    for (leader, holdup) in holdups {
+    for (leader, holdup) in &mut holdups.leaders {
         let of_leader = cluster.waits(*leader, node);
         let has_failed_link = of_leader
             .failure
@@ -82,19 +98,12 @@ pub(super) fn update(cluster: &ClusterView, node: NodeId, aside: Aside, holdups:
 
 /// The peers whose link with `node` is stalled, or has waits nearly as long as the longest stall.
 pub(super) fn waiting_peers(cluster: &ClusterView, node: NodeId) -> BTreeSet<NodeId> {
-    let others = || {
-        cluster
-            .brokers
-            .keys()
-            .copied()
-            .filter(|other| *other != node)
-    };
     let mut peers = BTreeSet::new();
     for window in WINDOWS {
         let longest = longest_stall(cluster, node, window);
         let is_similar =
             |waits: Window| longest.is_some_and(|longest| waits.mean_ms > longest / FACTOR);
-        peers.extend(others().filter(|other| {
+        peers.extend(peers_of(cluster, node).filter(|other| {
             waits_between(cluster, node, *other)
                 .map(window)
                 .any(is_similar)

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_types::{AsideCause, CollectBTree, Instant, NodeId};
+use chronik_types::{AsideCause, CollectBTree, Holdups, Instant, NodeId};
 use chronik_variants::BrokenVariant;
 
 use super::history::{History, SETTLING, Trial, is_recent};
@@ -25,6 +25,8 @@ const NARROW_SPAN: Duration = Duration::from_secs(3600);
 const UNDO_SPAN: Duration = Duration::from_secs(30);
 /// How long a broker keeps counting as overloaded, so that the finding does not flap.
 const OVERLOADED_SPAN: Duration = Duration::from_secs(10);
+/// The mean wait of a link whose probes have failed for 8 s. A shorter failure of a busy broker's link does not count.
+const BUSY_FAILURE_MS: u16 = 2400;
 
 /// The history of all brokers.
 #[derive(Debug, Default)]
@@ -84,13 +86,22 @@ impl Supervisor {
         }
         for (node, history) in &mut self.brokers {
             let Some(aside) = assessment.aside.get(node) else {
-                history.held_up.clear();
+                history.held_up = Holdups::default();
                 continue;
             };
             holdups::update(&running, *node, *aside, &mut history.held_up);
             assessment.holdups.insert(*node, history.held_up.clone());
         }
         assessment
+    }
+
+    /// The brokers whose stalls have come from their load, and the one that serves by far the most clients.
+    fn busy(&self, now: Instant, cluster: &ClusterView) -> BTreeSet<NodeId> {
+        let busy = self.brokers.iter().filter(|(node, history)| {
+            !history.state.aside.is_some()
+                && (is_recent(history.overloaded_at, now, UNDO_SPAN) || cluster.is_busiest(**node))
+        });
+        busy.map(|(node, _)| *node).collect_btree()
     }
 
     /// Returns the view from which the verdict is computed. A broker that was fenced a moment ago leads nothing yet, so
@@ -110,6 +121,19 @@ impl Supervisor {
                     history.changed_at = now;
                     history.absent_at = now;
                 }
+            }
+        }
+        // A full link loses probes too, and moving its load would slow down other partitions.
+        let busy = self.busy(now, cluster);
+        for (from, report) in &mut running.reports {
+            let links = report
+                .peers
+                .iter_mut()
+                .filter(|(to, _)| busy.contains(from) || busy.contains(to));
+            for (_, waits) in links {
+                waits
+                    .failure
+                    .take_if(|_| waits.link.recent.mean_ms < BUSY_FAILURE_MS);
             }
         }
         running
@@ -296,6 +320,7 @@ impl Supervisor {
         });
         Assessment {
             overloaded: brokers_with(|history| history.overloaded_at, OVERLOADED_SPAN),
+            busy: self.busy(now, cluster),
             restored: brokers_with(|history| history.undone_at, UNDO_SPAN),
             disk_faults: reports()
                 .filter_map(|(node, report)| Some((*node, report.disk_fault?)))

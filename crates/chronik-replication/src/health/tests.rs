@@ -39,6 +39,7 @@ fn run(
         ..ClusterView::default()
     };
     let mut histories = BTreeMap::<_, WaitHistory>::new();
+    let mut probes = BTreeMap::<_, WaitHistory>::new();
     let mut supervisor = Supervisor::default();
     let mut assessment = Assessment::default();
     let mut changes = vec![(0, Vec::new())];
@@ -57,6 +58,15 @@ fn run(
             };
             history.record(now, Duration::from_millis(wait));
             let commits = history.summary(now, Duration::from_secs(5));
+            let probes = probes.entry((from, to)).or_default();
+            probes.record(
+                now,
+                if matches!(observation, Failure) {
+                    Duration::from_secs(4)
+                } else {
+                    Duration::ZERO
+                },
+            );
             let report = cluster.reports.entry(NodeId::new(from)).or_default();
             if from == to {
                 report.own = commits;
@@ -82,6 +92,13 @@ fn run(
                     PeerWaits {
                         failure,
                         commits,
+                        link: Waits {
+                            recent: Window {
+                                is_stalled: false,
+                                ..probes.summary(now, Duration::from_secs(5)).recent
+                            },
+                            ..Waits::default()
+                        },
                         ..PeerWaits::default()
                     },
                 );
@@ -320,6 +337,29 @@ fn consumer_load_excuses_neither_a_single_stalled_link_nor_a_permanent_stall() {
 }
 
 #[test]
+fn a_busy_node_steps_aside_only_for_a_failure_that_lasts() {
+    let failing_for = |millis| {
+        changes(3, |from, to, at| match (from, to) {
+            (1, 1) => Readers(5_000_000),
+            _ => when(to == 1 && (1000..1000 + millis).contains(&at), Failure),
+        })
+    };
+    assert_eq!(failing_for(3000), []);
+    assert_eq!(failing_for(300_000), [(7, vec![1])]);
+}
+
+#[test]
+fn a_node_whose_stall_returns_with_its_leaderships_stays_when_another_has_a_fault() {
+    let (changes, last) = run(3, 200, |from, to, at, aside| match (from, to) {
+        (3, 3) => when(at >= 20_000, Disk(DiskFault::SlowReads, 0)),
+        _ => when(from == leader(aside) && from != to, Wait(2000)),
+    });
+    let aside: Vec<_> = changes.iter().map(|(_, aside)| &aside[..]).collect();
+    assert_eq!(aside, [&[1][..], &[], &[3]]);
+    assert_eq!(last.busy, [NodeId::new(1)].into());
+}
+
+#[test]
 fn of_two_nodes_one_steps_aside_only_for_its_disk() {
     assert_eq!(
         changes(2, |from, to, _| when(
@@ -369,7 +409,7 @@ fn a_node_holds_up_only_the_leaders_at_the_other_end_of_its_faults() {
         let (_, last) = run(5, 20, |from, to, _, _| {
             when(to == 1 && peers.contains(&from), observation)
         });
-        let leaders = last.holdups[&NodeId::new(1)].iter();
+        let leaders = last.holdups[&NodeId::new(1)].leaders.iter();
         leaders
             .map(|(leader, holdup)| (leader.get(), *holdup))
             .collect::<Vec<_>>()
@@ -379,7 +419,7 @@ fn a_node_holds_up_only_the_leaders_at_the_other_end_of_its_faults() {
     assert_eq!(holdups(&[2, 3], Wait(2000)), slow(&[2, 3]));
     assert_eq!(
         holdups(&[2, 5], Failure),
-        slow(&[1, 2, 3, 4, 5]),
+        slow(&[2, 3, 4, 5]),
         "the controller does not reach it"
     );
 }

@@ -435,6 +435,8 @@ impl Runtime {
             .set_voters(voters.map(|voter| voter.member.node_id));
         self.controller
             .set_holdups(self.assessment.borrow().holdups.clone());
+        self.controller
+            .set_busy(self.assessment.borrow().busy.clone());
         let mut batch = DecisionBatch::new(&self.controller, image);
         let (mut decided, mut changes) = (Vec::new(), Vec::new());
         while let Some(submission) = self.queued.pop_front() {

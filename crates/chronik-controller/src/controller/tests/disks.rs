@@ -1,7 +1,7 @@
 //! Disk faults, and elections by log ends.
 
 use chronik_types::codec::{Reader, Writer};
-use chronik_types::{AsideCause, ChronikVersion, DiskFault, Holdup, Offset};
+use chronik_types::{AsideCause, ChronikVersion, DiskFault, Holdup, Holdups, Offset};
 
 use super::*;
 use crate::{ChosenLeader, LogEnd, LogTail};
@@ -206,9 +206,11 @@ fn a_broker_leaves_only_isrs_that_it_delays_and_an_isr_of_two_only_if_it_has_sto
     world.manual("held_up", &[3, 4, 1]);
     world.manual("pair", &[3, 4]);
     let mut step_aside = |holdup| {
-        world
-            .controller
-            .set_holdups([(node(4), [(node(3), holdup), (node(4), holdup)].into())].into());
+        let holdups = Holdups {
+            leaders: [(node(3), holdup)].into(),
+            followers: [node(3)].into(),
+        };
+        world.controller.set_holdups([(node(4), holdups)].into());
         world.status(4, ASIDE);
         ["other", "led", "held_up", "pair"].map(|topic| world.leader_and_isr(topic))
     };
@@ -228,10 +230,26 @@ fn a_broker_that_is_slow_only_as_a_follower_leads_the_partitions_that_need_it() 
     let mut world = World::of_nodes(3);
     world.manual("pair", &[1, 2]);
     world.manual("three", &[1, 2, 3]);
-    world
-        .controller
-        .set_holdups([(node(1), [(node(2), Holdup::Slow)].into())].into());
+    world.manual("waiting", &[1, 3]);
+    let holdups = Holdups {
+        leaders: [(node(2), Holdup::Slow), (node(3), Holdup::Slow)].into(),
+        followers: [node(3)].into(),
+    };
+    world.controller.set_holdups([(node(1), holdups)].into());
     world.status(1, WantedStatus::Aside(Some(AsideCause::SlowReplication)));
     assert_eq!(world.leader_and_isr("pair"), (Some(1), vec![1, 2]));
+    assert_eq!(world.leader_and_isr("waiting"), (Some(3), vec![1, 3]));
     assert_eq!(world.leader_and_isr("three"), (Some(2), vec![2, 3]));
+}
+
+#[test]
+fn a_busy_broker_keeps_its_leaderships_and_gets_only_those_that_no_other_can_take() {
+    let mut world = World::of_nodes(3);
+    world.manual("moved", &[1, 2, 3]);
+    world.manual("pair", &[1, 2]);
+    world.manual("own", &[2, 1, 3]);
+    world.controller.set_busy([node(2)].into());
+    world.status(1, ASIDE);
+    let leaders = ["moved", "pair", "own"].map(|topic| world.leader_and_isr(topic).0);
+    assert_eq!(leaders, [Some(3), Some(2), Some(2)]);
 }
